@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable
 from contextlib import suppress
 
 from .._lowlevel import full_name, port_of
@@ -123,7 +123,7 @@ class TurnFinder:
         subjects = await self._subjects(self.bucket.stream, prefix + pattern)
         return [subject.removeprefix(prefix) for subject in subjects]
 
-    async def _subjects(self, stream: str, pattern: str) -> Sequence[str]:
+    async def _subjects(self, stream: str, pattern: str) -> Iterable[str]:
         try:
             return await self._transport.subjects(stream, pattern)
         except (NoStream, ApiError) as error:

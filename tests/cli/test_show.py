@@ -125,7 +125,7 @@ async def test_doctor_lists_dead_letters_beside_failed_turns(server, realm):
 
 
 async def test_key_is_read_by_an_operator_and_by_its_entity_but_by_no_other_agent(worlds, tmp_path):  # noqa: F811
-    world = worlds(entities=("orders",))
+    world = worlds(entities=("orders",))  # noqa: F811
     world.credentials("admin", "operator", ()).save(tmp_path / "admin")
     operator = ("--identity", str(tmp_path / "admin"))
     async with (

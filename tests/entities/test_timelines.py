@@ -140,7 +140,7 @@ def test_singleton_needs_no_key():
         singleton = True
         state = Paid
 
-        @on(Paid)
+        @on(Paid, durable="till")
         async def paid(self, paid, ctx):
             ctx.state.cents += paid.cents
 

@@ -8,7 +8,8 @@ import httpx
 import pytest
 from jsonschema import Draft202012Validator
 
-from agentbus import Node
+from agentbus import Node, rpc
+from agentbus.conversations import Ask, Part
 from agentbus.gateways import Gateway
 from agentbus.gateways._clients_file import add_client
 from agentbus.security import Identity, KeyPair
@@ -25,11 +26,17 @@ TURNS = "/agents/documents/process/turns"
 READS = ("", "/result?wait_s=0", "/timeline")
 
 
+class ChattyDocuments(Documents):
+    @rpc(Ask, Part, durable=True)
+    async def chat(self, ask, ctx):
+        yield Part(text=ask.text)
+
+
 @asynccontextmanager
 async def served(documents=None, **options):
     """Yield the gateway's client, the node of the agent, and another node."""
     async with (
-        office(agents=["documents", "clerk"], **options) as (site, door),
+        office(agents=["documents"], **options) as (site, door),
         Node(site.url, agents=[documents or Documents(), Classifier()], drain_s=0.01) as host,
     ):
         yield door, host, site.node
@@ -116,7 +123,7 @@ async def test_repetitions_join_and_mistakes_get_fitting_statuses():
     async def signal(kind, key="click", **body):
         return await http.post(f"{TURNS}/7/signals/{kind}", json=body, headers={"Idempotency-Key": key})
 
-    async with served() as (door, _, _):
+    async with served(ChattyDocuments()) as (door, _, _):
         http = door.http
         assert await error(signal("Decision")) == (
             404,
@@ -138,7 +145,7 @@ async def test_repetitions_join_and_mistakes_get_fitting_statuses():
             http.get("/agents/documents/spell/turns/7/result"),
         ):
             assert (await error(wrong))[0] == 400
-        for path in ("documents/echo", "documents/missing", "clerk/chat", "classifier/classify"):
+        for path in ("documents/echo", "documents/missing", "documents/chat", "classifier/classify"):
             assert (await error(http.put(f"/agents/{path}/turns/7", json={})))[0] == 404
         assert (await http.get(f"{TURNS}/7/result?wait_s=0.01")).status_code == 202
 
@@ -178,7 +185,7 @@ async def test_failed_turn_has_its_error_as_result_and_a_timeline_without_secret
         for path, body in (("", state), ("/timeline", timeline)):
             schema = paths[path]["get"]["responses"]["200"]["content"]["application/json"]["schema"]
             Draft202012Validator({**schema, "components": document["components"]}).validate(body)
-        assert not [path for path in document["paths"] if "/echo/" in path or "/chat/" in path]
+        assert not [path for path in document["paths"] if "/echo/" in path]
 
 
 async def test_turn_is_started_and_signalled_while_its_agent_is_away(monkeypatch):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
 from ..._support._failure_classification import classify, is_fatal
 from ..._support._http_errors import http_failure_of
@@ -68,8 +68,8 @@ class StepAttempt(RecordedAttempt):
 
     async def _send[T](self, outgoing: OutgoingCall[T], handled: BaseException | None) -> T:
         result = await super()._send(outgoing, handled)
-        if isinstance(result, Deal):
-            self.winners |= dict.fromkeys(each.agent for each in result.winners)
+        if outgoing.route.verb == "delegate":
+            self.winners |= dict.fromkeys(each.agent for each in cast("Deal[Any]", result).winners)
         return result
 
     def _is_refusal(self, error: BaseException) -> bool:

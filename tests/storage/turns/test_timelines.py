@@ -190,12 +190,16 @@ async def test_input_above_the_brokers_limit_is_shown():
 
 def test_event_of_another_member_is_not_shown_as_the_input():
     async def scenario(sim, web):
-        await sim.stop("a")
-        await sim.node("b", agents=[Documents()])
+        async with web.stream(Classify(), Label, to="documents") as answer:
+            await anext(answer)
+        sender, _, number = answer.id.rpartition(":")
+        wrong = TurnAsked(
+            format=1, id=f"{sender}:{int(number) + 1}", request=Classify(text="wrong").SerializeToString()
+        )
+        await (await sim.node("other")).publish(wrong, topic="documents.label", durable=True)
         async with web.stream(Classify(text="real"), Label, to="documents", id="r") as answer:
-            wrong = TurnAsked(format=1, id=answer.id, request=Classify(text="wrong").SerializeToString())
-            await web.publish(wrong, topic="documents.label", durable=True)
-            assert [each async for each in answer] == [Label(name="secret label")]
+            await anext(answer)
+        assert answer.id == wrong.id
         assert (await web.turn(Documents.label, to="documents", id="r").timeline()).input == Classify(text="real")
 
     run(scenario)
