@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus.errors import SchemaMismatch
+from agentbus.gateways._http_messages import _parse
 from agentbus.gateways._json_schema import SchemaSet
-from agentbus.gateways._plain_http import _parse
 
 from .shop import Till, events, served
 
