@@ -5,7 +5,8 @@ and each event becomes a chunk of a chat completion, so both APIs share their li
 
 Requests have ``store=false``, so the model keeps its reasoning only if the next request repeats the encrypted items.
 An answer therefore stores an *outline* of its output as an unknown field. The outline has the reasoning items, and the
-ids and positions of the messages and calls, whose content is in the session anyway.
+ids and positions of the messages and calls, whose content is in the session anyway. A message in the phase
+``commentary`` can hold a draft, so it is no part of the answer's text. Only the outline keeps its text.
 
 Reference: the package ``openai.types.responses``, which is generated from OpenAI's API specification.
 """
@@ -15,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from ...errors import ModelRefused
 from ._openai_chat_format import Form
 from ._server_dialects import LIMITS
 
@@ -23,6 +25,8 @@ OUTLINE = "reasoning_items"
 MIN_OUTPUT_TOKENS = 16
 """The API refuses a lower limit."""
 
+_CHAT_SETTINGS = ("stop", "seed", "frequency_penalty", "presence_penalty", "logit_bias", "logprobs", "prediction")
+"""The settings that the Responses API lacks. Some servers would ignore them."""
 _SEPARATOR = "\n\n"  # between the messages of one answer
 _NESTED_SETTINGS = {
     "reasoning_effort": ("reasoning", "effort"),
@@ -32,7 +36,15 @@ _NESTED_SETTINGS = {
 
 
 def responses_body(chat: Form) -> Form:
-    """Translate the body of a chat completion request. Unknown settings are passed on unchanged."""
+    """Translate the body of a chat completion request. Unknown settings are passed on unchanged.
+
+    Raises:
+        ModelRefused: A setting has no equivalent in the Responses API.
+    """
+    if lacking := [name for name in _CHAT_SETTINGS if chat.get(name) is not None]:
+        raise ModelRefused(
+            f'the Responses API has no setting {lacking[0]!r}. Remove the setting, or write Model(..., api="chat")'
+        )
     replaced = ("messages", "stream_options", *LIMITS, *_NESTED_SETTINGS)
     body: Form = {"store": False, "include": ["reasoning.encrypted_content"]}
     body |= {name: value for name, value in chat.items() if name not in replaced}
@@ -73,7 +85,7 @@ def _input_items(message: Form) -> list[Form]:
     ]
     if _describes(outline := message.get(OUTLINE, []), content, calls):
         return list(_output_items(outline, content, calls))
-    return [{"role": "assistant", "content": content}, *calls] if content else calls
+    return [{"type": "message", "role": "assistant", "content": content}, *calls] if content else calls
 
 
 def _input_part(part: Form) -> Form:
@@ -96,9 +108,10 @@ def _describes(outline: list[Form], text: str, calls: list[Form]) -> bool:
 def _output_items(outline: list[Form], text: str, calls: list[Form]) -> Iterator[Form]:
     remaining = iter(calls)
     for entry in outline:
-        item = {name: value for name, value in entry.items() if name not in ("index", "start", "end")}
+        item = {name: value for name, value in entry.items() if name not in ("index", "start", "end", "commentary")}
         if item["type"] == "message":
-            part: Form = {"type": "output_text", "text": text[entry["start"] : entry["end"]], "annotations": []}
+            said = entry["commentary"] if "commentary" in entry else text[entry["start"] : entry["end"]]
+            part: Form = {"type": "output_text", "text": said, "annotations": []}
             item |= {"role": "assistant", "status": "completed", "content": [part]}
         elif item["type"] == "function_call":
             item |= next(remaining)
@@ -123,7 +136,9 @@ class EventTranslator:
     def __init__(self) -> None:
         self.has_output = False
         self._characters = 0
+        self._finished_items = 0
         self._message_start: int | None = None  # the position of the current message in the answer's text
+        self._is_commentary = False  # whether the current message is commentary
         self._streamed_calls: set[int] = set()  # the output indexes of the calls whose arguments have come as deltas
 
     def chunk_of(self, event: Form) -> Form:
@@ -140,21 +155,25 @@ class EventTranslator:
                 details: Form = response.get("incomplete_details") or {}
                 choice = {"finish_reason": details.get("reason") or "incomplete"}
             case _:
-                self.has_output = self.has_output or "output_index" in event
+                self.has_output = self.has_output or "output_index" in event or "item" in event
                 choice = {"delta": self._delta(event)}
         return {"choices": [choice], "usage": response.get("usage")}
 
     def _delta(self, event: Form) -> Form:
         match event["type"]:
-            case "response.output_text.delta":
+            case "response.output_item.added":
+                self._is_commentary = event["item"].get("phase") == "commentary"
+                return {}
+            case "response.output_text.delta" if not self._is_commentary:
                 return {"content": self._text(event["delta"])}
             case "response.refusal.delta":
                 return {"refusal": self._text(event["delta"])}
-            case "response.function_call_arguments.delta" if event["delta"]:
+            case "response.function_call_arguments.delta" if event["delta"] and "output_index" in event:
                 self._streamed_calls.add(event["output_index"])
                 return {"tool_calls": [{"index": event["output_index"], "function": {"arguments": event["delta"]}}]}
             case "response.output_item.done":  # Only this event has the whole encrypted reasoning.
-                return self._finished_item(event["output_index"], event["item"])
+                self._finished_items += 1  # llama.cpp does not number its items.
+                return self._finished_item(event.get("output_index", self._finished_items - 1), event["item"])
             case _:
                 return {}
 
@@ -176,7 +195,11 @@ class EventTranslator:
             delta["tool_calls"] = [{"index": index, "id": item["call_id"], "function": function}]
         elif item["type"] == "message":
             if self._message_start is None:
-                delta["content"] = self._text("".join(part.get("text", "") for part in item["content"]))
+                text = "".join(part.get("text", "") for part in item["content"])
+                if item.get("phase") == "commentary":
+                    entry["commentary"] = text
+                    return delta
+                delta["content"] = self._text(text)
             entry["start"] = self._characters if self._message_start is None else self._message_start
             entry["end"] = self._characters
             self._message_start = None
