@@ -37,7 +37,9 @@ async def served(documents=None, **options):
     """Yield the gateway's client, the node of the agent, and another node."""
     async with (
         office(agents=["documents"], **options) as (site, door),
-        Node(site.url, agents=[documents or Documents(), Classifier()], drain_s=0.01) as host,
+        Node(
+            site.url, agents={"documents": documents or Documents(), "classifier": Classifier()}, drain_s=0.01
+        ) as host,
     ):
         yield door, host, site.node
 
@@ -166,8 +168,8 @@ async def test_failed_turn_has_its_error_as_result_and_a_timeline_without_secret
         result = await door.http.get(f"{TURNS}/7/result")
         assert (result.status_code, result.json()["error"]["type"]) == (424, "HandlerFailed")
         state, timeline = [(await door.http.get(f"{TURNS}/7{path}")).json() for path in ("", "/timeline")]
-        assert (state["status"], state["error"]) == ("failed", result.json()["error"])
-        assert "secret" not in str(timeline)
+        assert (state["status"], state["error"]["type"]) == ("failed", "HandlerFailed")
+        assert "secret" not in str([result.text, state, timeline])
         steps = [(each["name"], each.get("error")) for each in timeline["entries"] if each["kind"] == "step"]
         assert steps == [("classify", None), ("enrich", None), ("file", "HandlerFailed")]
 
