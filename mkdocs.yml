@@ -70,6 +70,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/turn-streaming.md
           - guides/signals.md
           - guides/failed-turns.md
+          - guides/timelines.md
           - guides/final-failures.md
           - guides/queries.md
           - guides/storage.md

@@ -48,6 +48,7 @@ _EXPORTS = {
     "agentbus.storage.turns._signal_keeper": ("SignalKeeper", "signal_behavior"),
     "agentbus.storage.turns._signal_sending": ("send_signal",),
     "agentbus.storage.turns._stored_turns": ("StoredTurn", "stored_replies"),
+    "agentbus.storage.turns._timeline": ("read_turn_timeline",),
     "agentbus.storage.turns._turn_runner": ("start_parking",),
     # Annotations of the decorators. These modules depend on the decorators' own modules.
     "agentbus.agents._bidding_policies": ("Strategy",),
@@ -107,6 +108,7 @@ if TYPE_CHECKING:
     from .storage.turns._signal_sending import send_signal as send_signal
     from .storage.turns._stored_turns import StoredTurn as StoredTurn
     from .storage.turns._stored_turns import stored_replies as stored_replies
+    from .storage.turns._timeline import read_turn_timeline as read_turn_timeline
     from .storage.turns._turn_runner import start_parking as start_parking
 else:
     _import = lazy_exports(__name__, _EXPORTS)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 from google.protobuf.empty_pb2 import Empty
@@ -27,6 +28,7 @@ from ...messaging._encoding._caller_scope import CallerScope
 from ...transports._format_version import migration_time_s
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed
+from .._timelines._model import Timeline
 from ._addresses import TurnAddress
 from ._awaiting import register_waiting
 from ._caller_checks import ask_to_read
@@ -214,6 +216,15 @@ class TurnHandle[R: Message]:
             NoResponders: No node hosts its agent.
         """
         await in_loop(self._speaker._port(), self._retry)
+
+    async def timeline(self, *, results: bool = False) -> Timeline:
+        """Return what has happened to the turn so far. No host has to run. See docs/guides/timelines.md.
+
+        Args:
+            results: Whether to include the results of the steps and the received signals, which can contain secrets.
+        """
+        read = partial(upward.read_turn_timeline, self._speaker, self._address, self._request_type, results=results)
+        return await in_loop(self._speaker._port(), read)
 
     # -- in the node's event loop --------------------------------------------------------------------------------------
 
