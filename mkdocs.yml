@@ -71,6 +71,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/turn-streaming.md
           - guides/signals.md
           - guides/failed-turns.md
+          - guides/timelines.md
           - guides/final-failures.md
           - guides/priorities.md
           - guides/queries.md
