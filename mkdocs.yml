@@ -163,6 +163,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
       - Framework:
           - agentbus/demos/selfhealing/README.md
           - examples/shop/README.md
+          - examples/intake/README.md
           - examples/rides/README.md
           - examples/couriers/README.md
           - examples/rescue/README.md
