@@ -40,7 +40,7 @@ def make_learner(texts, labels):
 
 async def coordinate(node, learners, folder):
     model = load_model()
-    federation = Federation(node, get_weights(model), name="reviews", enough=learners, grace_s=600, deadline_s=600)
+    federation = Federation(node, get_weights(model), name="reviews", enough=learners, deadline_s=600)
     async for done in federation.rounds(5, steps=4, rate=5e-3):
         print(done.number, done.metrics["loss"])
     set_weights(model, federation.weights)

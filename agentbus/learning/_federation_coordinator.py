@@ -96,10 +96,9 @@ class Federation:
     * If the broker is restarted, the round waits for it. The next round waits up to 5 s for learners to reconnect.
     * A new learner takes part from the next round on, even with `masks`.
 
-    The first round starts with the learners that reply within a quarter of a second. If `Membership` lists more
-    learners, the round waits about a second longer. A learner whose round-trip time exceeds 1 s is not discovered. With
-    a robust rule, or with `grace_s` at least as long as `deadline_s`, the coordinator first spends three seconds on
-    discovery, and that limit is 2.5 s.
+    Unless you pass a short `grace_s`, the coordinator spends 2.5 s on discovery before the first round. It waits up to
+    7.5 s for a learner that `Membership` lists or that an earlier call has found. Discovery continues during the run,
+    and finds learners with a round-trip time of up to 40 s.
 
     Learners that share a name are left out with a warning, and so are learners with unexpected columns or classes. The
     expected columns and classes come from the initial model. If the model lacks them, the coordinator uses the most
@@ -133,11 +132,11 @@ class Federation:
             integers, floats up to `float64`, or complex numbers. Convert other types, such as `bfloat16`.
         name: the learners' `Learner.federation`.
         enough: how many updates a round needs. At least this many learners are drawn, and a round with fewer intact
-            updates, including those that the rule excludes, is repeated. With None, a round waits for all online
-            learners. With `noise`, it only sets how many must be online.
+            updates, including those that the rule excludes, is repeated. With `noise`, it only sets how many must be
+            online.
         sample: the fraction of the learners that is drawn at random for each round.
-        grace_s: how long a round waits after `enough` learners have answered. By default, it waits 1 s. Under a robust
-            rule, it waits for all online learners until the deadline, because an attacker can always answer first.
+        grace_s: ends a round this many seconds after `enough` learners have answered, which omits the data of slower
+            learners. By default, a round waits for all online learners until its deadline.
         deadline_s: the time limit for a round's training, and again for the evaluation and each step of `masks`.
         rule: `mean` (the default), `median`, `trimmed_mean`, `multi_krum` or `clipped`. Only the last four count as
             robust rules. Unless `privacy` is set, the updates of learners that share an identity are first averaged, so
@@ -179,7 +178,7 @@ class Federation:
         weights = [each.copy() for each in arrays(start, "start")]
         check_finite(start)
         robust = is_robust(rule)
-        waits_for_all = robust and grace_s is None
+        waits_for_all = grace_s is None
         grace_s = GRACE_S if grace_s is None else grace_s
         _check(enough, sample, grace_s, deadline_s)
         if isinstance(rule, Noise) and privacy is None:
@@ -214,6 +213,7 @@ class Federation:
         self._resolution = ResolutionWarning()
         self._post = CoordinatorFailover(node, self.name)
         self._ids = 0
+        self._known: set[str] = set()  # the learners of the last search, which that search keeps up to date
         self._changes = WeightChanges(self._warn)
 
     @property
@@ -284,7 +284,7 @@ class Federation:
         training = self._training
         stage = training.next_stage(text, count)
         post = self._post = self._post.again()
-        async with post, LearnerDiscovery(self._node, self.name, thorough=self._settings.thorough) as roster:
+        async with post, self._discovery() as roster:
             if self._restart:
                 await self._give_up(post)
             log = self._node.log.bind(federation=self.name)
@@ -327,7 +327,7 @@ class Federation:
         """
         text = from_plan(plan) if plan else self._plan
         self._take_changes()
-        async with LearnerDiscovery(self._node, self.name, thorough=self._settings.thorough) as roster:
+        async with self._discovery() as roster:
             with self._connected(roster, text, self._training.model.identity, self._saved_run) as learners:
                 await learners.introduce(self._training.model)
                 found = await self._evaluate(learners)
@@ -337,6 +337,11 @@ class Federation:
                 "evaluate(self, weights, plan) that returns metrics."
             )
         return found
+
+    def _discovery(self) -> LearnerDiscovery:
+        roster = LearnerDiscovery(self._node, self.name, thorough=self._settings.thorough, known=self._known)
+        self._known = roster.names
+        return roster
 
     def _warn(self, text: str, **fields: object) -> None:
         self._node.log.warning(text, federation=self.name, **fields)

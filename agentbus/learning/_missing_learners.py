@@ -11,7 +11,7 @@ from ._model import COUNTED, LATE, REFUSED, Evaluated
 
 RECENT = 6
 """The number of recent requests by which a learner is judged."""
-_REMEDY = "raise deadline_s, and also grace_s if you have set enough="
+_REMEDY = "raise deadline_s, and remove grace_s if you have set it"
 
 
 def common_metrics(reports: Iterable[set[str]]) -> set[str]:

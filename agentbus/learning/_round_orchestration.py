@@ -35,7 +35,7 @@ EXTENSIONS = 3
 RETRY_S = 0.1
 """The pause before the same learners repeat a round, if `grace_s` is 0."""
 GRACE_S = 1.0
-"""The default of `grace_s`, and the longest pause before a round is repeated."""
+"""How long a round waits for further learners to join, and the longest pause before a round is repeated."""
 FAILURES = 2
 """A run with noise and sampling ends when every learner has failed this often since the last usable update."""
 
@@ -58,7 +58,7 @@ class Settings:
 
     @property
     def thorough(self) -> bool:
-        """Whether the program wants all learners, even if finding the distant ones delays its start."""
+        """Whether the first round waits for distant learners. Only a short `grace_s` turns this off."""
         return self.waits_for_all or self.terms.grace_s >= max(self.terms.deadline_s, LONG_CALL_S)
 
     @property

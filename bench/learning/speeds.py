@@ -58,8 +58,8 @@ async def unequal(quick: bool, rounds: int, python: str | None) -> AsyncIterator
     count = 1 if quick else ROUNDS
     for title, options, required in (
         ("as in the guide", {}, "within 0.02 of Flower"),
-        ("enough=3, grace_s=60", {"enough": 3, "grace_s": 60}, "within 0.02 of Flower"),
-        ("enough=3", {"enough": 3}, ""),
+        ("enough=3", {"enough": 3}, "within 0.02 of Flower"),
+        ("enough=3, grace_s=1", {"enough": 3, "grace_s": 1}, ""),
     ):
         sites = [Slow(each, len(each.y) / IMAGES_PER_S) for each in unequal_parts()]
         yield f"accuracy on five unequal sites, {title}", f"{await trained(sites, count, **options):.3f}", required

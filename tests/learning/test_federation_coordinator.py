@@ -73,7 +73,8 @@ def test_round_leaves_out_what_is_no_update(odd, outcome, detail):
 
 def test_slow_learner_is_late_until_it_has_ended():
     slow = Adds(9, takes_s=12.0)
-    rounds, weights = trained({"a": Adds(1, takes_s=2.5), "b": Adds(1, takes_s=2.5), "slow": slow}, 6, enough=2)
+    learners = {"a": Adds(1, takes_s=2.5), "b": Adds(1, takes_s=2.5), "slow": slow}
+    rounds, weights = trained(learners, 6, enough=2, grace_s=1)
     assert [each.left_out for each in rounds] == [{"slow": "late"}] * 6
     assert [number for number, _ in slow.seen] == [1, 6]  # it was busy in the rounds between
     assert weights[0][0] == 6.0

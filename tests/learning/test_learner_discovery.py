@@ -8,7 +8,7 @@ from agentbus.learning import Federation
 from agentbus.learning._learner_discovery import LearnerDiscovery
 from agentbus.membership import Membership
 
-from .toys import Adds, simulate
+from .toys import Adds, Judges, numbers, simulate
 
 
 async def test_an_unexpected_error_of_the_search_is_logged_and_ends_the_wait(monkeypatch, caplog):
@@ -40,3 +40,26 @@ def test_first_round_waits_one_more_roll_call_for_a_known_learner(crashes, count
         return [done.counted async for done in Federation(node, [np.zeros(1)], name="toys").rounds(1)]
 
     assert simulate({}, work) == [counted]
+
+
+@pytest.mark.parametrize("delay_s", [3, 12])
+def test_distant_learner_joins_the_run(delay_s):
+    async def work(sim, node):
+        sim.uplink("far", delay_s=(delay_s, delay_s))
+        federation = Federation(node, [np.zeros(1)], name="toys")
+        return [done.counted async for done in federation.rounds(8)][-1]
+
+    assert simulate({"near": Adds(1, takes_s=8), "far": Adds(2)}, work) == ("far", "near")
+
+
+def test_further_call_waits_only_until_the_known_learners_have_replied():
+    async def work(sim, node):
+        federation = Federation(node, [np.zeros(1)], name="toys")
+        await numbers(federation, 1)
+        began_s = sim.now()
+        await federation.evaluate()
+        assert sim.now() - began_s < 0.5
+        sim.uplink("b", delay_s=(3, 3))
+        return list((await federation.evaluate()).evaluations)
+
+    assert simulate({"a": Judges(1), "b": Judges(2)}, work) == ["a", "b"]

@@ -23,9 +23,9 @@ def unequal():
 @pytest.mark.parametrize(
     "options",
     [
-        {"enough": 3},
+        {"enough": 3, "grace_s": 1},
         {"deadline_s": 2},
-        {"enough": 3, "privacy": masks(2)},
+        {"enough": 3, "privacy": masks(2), "grace_s": 1},
         {"enough": 3, "rule": median(), "grace_s": 1},
     ],
 )
@@ -48,8 +48,10 @@ def test_lateness_is_reported_when_it_is_frequent_and_again_after_a_recovery(his
     assert len(logged) == warnings
 
 
-@pytest.mark.parametrize("options", [{"grace_s": 60}, *({"rule": rule} for rule in ROBUST)], ids=str)
-def test_round_waits_for_all_under_a_robust_rule_or_with_a_long_grace(options):
+@pytest.mark.parametrize(
+    "options", [{}, {"privacy": masks(2)}, {"grace_s": 60}, *({"rule": rule} for rule in ROBUST)], ids=str
+)
+def test_round_waits_for_all_learners_although_enough_have_answered(options):
     logged = []
     done = first_round(unequal(), logged, enough=2, **options)
     assert (done.left_out, done.coverage) == ({}, 1.0)
@@ -61,10 +63,10 @@ def test_robust_round_ends_at_the_deadline():
 
 
 @pytest.mark.parametrize(("round_trip_s", "privacy"), [(0.3, masks(2)), (1.2, None)])
-def test_first_round_with_a_long_grace_includes_a_distant_learner(round_trip_s, privacy):
+def test_first_round_includes_a_distant_learner(round_trip_s, privacy):
     async def work(sim, node):
         sim.uplink("c", delay_s=(round_trip_s, round_trip_s))
-        federation = Federation(node, START, name="toys", enough=2, grace_s=60, privacy=privacy)
+        federation = Federation(node, START, name="toys", enough=2, privacy=privacy)
         return [sorted(done.counted) async for done in federation.rounds(1)]
 
     assert simulate({name: Adds(1) for name in "abc"}, work) == [["a", "b", "c"]]

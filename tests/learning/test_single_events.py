@@ -80,7 +80,7 @@ def test_sleeping_learner_delays_one_round_and_returns_when_it_wakes(options):
         return durations, counted
 
     durations, counted = simulate({name: Judges(1) for name in "abcd"}, work)
-    assert sum(each > 5.0 for each in durations) == (0 if "enough" in options else 1)
+    assert sum(each > 5.0 for each in durations) == 1
     assert "d" in counted
 
 
