@@ -214,7 +214,7 @@ class Federation:
         self._post = CoordinatorFailover(node, self.name)
         self._ids = 0
         self._known: set[str] = set()  # the learners of the last search, which that search keeps up to date
-        self._changes = WeightChanges(self._warn)
+        self._changes = WeightChanges()
 
     @property
     def weights(self) -> list[Array]:
@@ -222,6 +222,7 @@ class Federation:
 
         Between rounds, you may change an array or replace it with one of the same shape. Learners train from the
         result, which is saved when the next round ends. Each round creates new arrays, so read this attribute again.
+        If the list no longer fits the model, `rounds` and `evaluate` raise `ConfigurationError`.
         """
         return self._changes.hand_out(self._training.model)
 

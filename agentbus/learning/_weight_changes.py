@@ -7,25 +7,20 @@ program has accessed them.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import replace
 
 import numpy as np
 
+from ..errors import ConfigurationError
 from ._training_state import GlobalModel
 from ._weight_layout import ModelLayout, digest
 from ._weight_serialization import NUMBERS, Array
 
 
 class WeightChanges:
-    """The list of weights that the program has received.
+    """The list of weights that the program has received."""
 
-    Args:
-        warn: receives a message if the list no longer fits the model.
-    """
-
-    def __init__(self, warn: Callable[[str], object]) -> None:
-        self._warn = warn
+    def __init__(self) -> None:
         self._source: list[Array] | None = None  # the model's own list, from which `_list` was made
         self._layout: ModelLayout | None = None
         self._list: list[Array] = []
@@ -35,16 +30,21 @@ class WeightChanges:
         """Return the list that the program may change. It stays the same list until the model is replaced."""
         if self._source is not model.weights:
             self._source, self._layout, self._hash = model.weights, None, digest(model.weights)
-        if self._layout is not model.layout or not self._fits(model):
+        if self._layout is not model.layout:
             self._layout, self._list = model.layout, model.layout.label(model.weights)
         return self._list
 
     def apply(self, model: GlobalModel) -> GlobalModel:
-        """Return a new model if the program has changed the weights, and otherwise the same object."""
+        """Return a new model if the program has changed the weights, and otherwise the same object.
+
+        Raises:
+            ConfigurationError: the list no longer fits the model. It is restored, so the run can continue.
+        """
         if self._source is not model.weights:
             self._source, self._list = None, []  # The arrays of an earlier round need no memory.
             return model
         handed = self.hand_out(model)
+        self._check(model)
         pairs = zip(handed, model.weights, strict=True)
         handed[:] = weights = [old if new is old else np.array(new, old.dtype) for new, old in pairs]
         if (now := digest(weights)) == self._hash:
@@ -54,14 +54,12 @@ class WeightChanges:
         identity = replace(model.identity, frozen_hash=model.layout.frozen_hash(weights))
         return replace(model, weights=weights, identity=identity)
 
-    def _fits(self, model: GlobalModel) -> bool:
+    def _check(self, model: GlobalModel) -> None:
         found = [np.asarray(each) for each in self._list]
-        if [each.shape for each in found] == [each.shape for each in model.weights] and all(
-            each.dtype.str[1:] in NUMBERS for each in found
-        ):
-            return True
-        self._warn(
-            "the list federation.weights no longer matches the model, so its new items are ignored. Keep the number "
-            "and the shapes of the arrays, or change a copy of the list"
-        )
-        return False
+        same_shapes = [each.shape for each in found] == [each.shape for each in model.weights]
+        if not same_shapes or any(each.dtype.str[1:] not in NUMBERS for each in found):
+            self._list = model.layout.label(model.weights)
+            raise ConfigurationError(
+                "the list federation.weights no longer matches the model. Keep the number and the shapes of its "
+                "arrays, or change a copy of the list"
+            )

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from agentbus.errors import TooFewReplies
+from agentbus.errors import ConfigurationError, TooFewReplies
 from agentbus.learning import Federation, NamedWeights, Update, masks, median, multi_krum, noise
 from agentbus.learning._weight_transfer import PIECE
 
@@ -90,11 +90,15 @@ def test_a_change_to_the_weights_reaches_all_learners(kind, model, in_place):
     assert sites["a"].seen == sites["b"].seen == [[0, 0], [0, 10], [1, 10], [0, 20], [0, 30], [1, 30]]
 
 
-def test_a_list_of_weights_that_no_longer_fits_is_ignored_with_a_warning():
+@pytest.mark.parametrize("items", [[np.zeros(5)], [np.zeros(1), np.zeros(1)], [], ["text"]], ids=str)
+def test_a_list_of_weights_that_no_longer_fits_stops_the_run(items):
     async def work(sim, node):
         federation = Federation(node, [np.zeros(1)], name="toys")
-        async for _ in federation.rounds(2):
-            federation.weights[0] = np.zeros(5)
-        return federation.weights[0].tolist(), sum("no longer matches" in entry["event"] for entry in sim.logs)
+        rounds = federation.rounds(2)
+        await anext(rounds)
+        federation.weights[:] = items
+        with pytest.raises(ConfigurationError, match="no longer matches"):
+            await anext(rounds)
+        return [done.number async for done in federation.rounds(2)], federation.weights[0].tolist()
 
-    assert simulate({"a": Judges(1)}, work) == ([2], 2)
+    assert simulate({"a": Judges(1)}, work) == ([2], [2])
