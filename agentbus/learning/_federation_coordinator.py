@@ -37,7 +37,6 @@ from ._weight_layout import ModelLayout, check_finite
 from ._weight_serialization import Array, Weights, arrays
 from .privacy._gaussian_noise import Noise
 from .privacy._privacy_requirements import Privacy, PrivacyPolicy
-from .privacy._resolution import ResolutionWarning, rounded_in_sum
 from .standby import CoordinatorFailover
 
 ROUNDS = 5
@@ -118,10 +117,8 @@ class Federation:
     optimizer's state. If no learner has them, the run starts again. In a simulation, the weights and that state are
     limited to 1 MB.
 
-    Secure aggregation rounds all values to about 1e-8 of the largest change in the round, and more coarsely with over
-    ten learners. A learner logs a warning if its values are rounded to zero. That check ignores an array in which under
-    1% of the values are too small, and can miss values below 1e-6. The coordinator sees only the sum, and warns only if
-    a change exceeds a million.
+    Secure aggregation computes each weight to the precision of its type, and a weight below 1e-6 as exactly as 1e-6. If
+    the changes in a round differ too much in size for that, `rounds` raises `ConfigurationError`.
 
     A learner that is left out five times in a row through its own fault (not `"late"` or `"died"`) causes a
     ``left-out`` `Fault` on the coordinator's node, where a `Detection` agent accuses it. A warning names each learner
@@ -210,7 +207,6 @@ class Federation:
         self._saved_run = 0
         self._reports = ExclusionReporter(self.name)
         self._missing = MissingLearners(self._warn)
-        self._resolution = ResolutionWarning()
         self._post = CoordinatorFailover(node, self.name)
         self._ids = 0
         self._known: set[str] = set()  # the learners of the last search, which that search keeps up to date
@@ -275,7 +271,8 @@ class Federation:
         Raises:
             TooFewReplies: within `deadline_s`, no learners or fewer than `enough` were online or delivered a usable
                 update.
-            ConfigurationError: an argument is invalid, or the saved run differs from this program.
+            ConfigurationError: an argument is invalid, the saved run differs from this program, or secure aggregation
+                cannot compute an exact result.
             Busy: `restart` is set, and another coordinator is at work.
         """
         if isinstance(count, bool) or not isinstance(count, int) or count < 0:  # pyright: ignore[reportUnnecessaryIsInstance]
@@ -424,7 +421,6 @@ class Federation:
             await checkpoints.count(replace(account, learners=divisor or len(learners.there)).plus(release))
         self._missing.trained(found.outcomes, found.reports)
         self._missing.refused(found.outcomes, found.details)
-        self._check_resolution(training.model, found)
         training.advance(stage, self._stepped(training.model, found, learners.schema), ended=False)
         learners.load(training.model)
         evaluated = await self._evaluate(learners)
@@ -432,12 +428,6 @@ class Federation:
             with suppress(AgentBusError):  # The broker is unreachable. The learner stays left out.
                 await self._node.publish(report, topic=self._node.name)
         return found.done(number, evaluated)
-
-    def _check_resolution(self, model: GlobalModel, found: RoundResult) -> None:
-        if self._settings.policy.scheme is not None and self._noise is None and found.vector is not None:
-            at = model.layout.vector(model.weights)
-            rounded = rounded_in_sum(model.layout, at, found.vector - at)
-            self._resolution.report(model.identity.training, model.layout, rounded, self._warn)
 
     def _stepped(self, model: GlobalModel, found: RoundResult, schema: DataSchema) -> GlobalModel:
         """Return the model after a round."""

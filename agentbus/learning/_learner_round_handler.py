@@ -36,7 +36,6 @@ from ._weight_transfer import INLINE_BYTES, WeightServer
 from .privacy import SchemeClient, client
 from .privacy._gaussian_noise import clip_change
 from .privacy._privacy_requirements import Privacy, PrivacyPolicy
-from .privacy._resolution import ResolutionWarning, rounded_in_update
 from .privacy._split_secure_aggregation import TwoSumsClient, split
 from .privacy.masks import threshold_of
 
@@ -80,8 +79,6 @@ class RoundHandler:
         self._hider: SchemeClient | None = None
         self._trained: _FitResult | None = None
         self._samples = 0
-        self._rounded: list[int] = []  # the arrays of the last hidden update whose values are too small for the sum
-        self._resolution = ResolutionWarning()
         self._freight: Freight | None = None
         self.fetches = False
         self.schema = schema_of(learner)
@@ -118,9 +115,6 @@ class RoundHandler:
                 reply, data = await ctx.work(self._work, request, came, plan, ctx.me, takes_s=self._learner.takes_s)
             else:
                 reply, data = await self._set_up(request, came, ctx), b""
-            if request.kind == HIDE:
-                warn = partial(ctx.log.warning, federation=request.federation)
-                self._resolution.report(request.training, self._model.layout, self._rounded, warn)
             self._reply = self._shipped(reply, data, ctx)
             return self._reply
         finally:
@@ -264,7 +258,6 @@ class RoundHandler:
         return LearnReply(samples=self._samples, metrics=metrics), b""
 
     def _hide(self, request: LearnRequest, plan: Plan, name: str) -> tuple[LearnReply, Bytes]:
-        self._rounded = []
         if request.scheme:
             layout, create = self._model.layout, partial(client, request.scheme, name)
             if request.two_sums and layout.trained is not None:
@@ -283,9 +276,6 @@ class RoundHandler:
         change, samples = self._change(trained), self._samples
         if request.offer.clip:  # the coordinator adds noise to the sum, but cannot clip updates that it does not see
             change, samples = clip_change(change, request.offer.clip), 1
-        else:  # With noise, the rounding is negligible.
-            layout = self._model.layout
-            self._rounded = list(rounded_in_update(layout, layout.vector(self._model.weights), change))
         return LearnReply(metrics=trained.metrics), self._hider.answer(request.step, change, samples)
 
 

@@ -20,6 +20,7 @@ from ._weight_layout import ModelLayout
 from ._weight_serialization import Vector, fault, flat
 from .privacy import Scheme
 from .privacy._gaussian_noise import Noise
+from .privacy._resolution import check_resolution, precision_for
 from .privacy._split_secure_aggregation import TwoSumsServer
 from .privacy.masks import Masks
 
@@ -198,11 +199,12 @@ class SecureCollector:
         scheme = self._scheme.for_learners(len(begun.names)) if isinstance(self._scheme, Masks) else self._scheme
         trained = begun.layout.trained
         ask = partial(asker.ask, two_sums=trained is not None)
+        precision = precision_for(begun.layout, begun.at.size)
         try:
             if trained is None:
-                server = scheme.server(begun.names, begun.at.size)
+                server = scheme.server(begun.names, begun.at.size, precision)
             else:
-                server = TwoSumsServer(scheme, begun.names, begun.at, trained)
+                server = TwoSumsServer(scheme, begun.names, begun.at, trained, precision)
         except ValueError as error:
             return RoundResult(None, outcomes, failure=str(error))
         details: dict[str, str] = {}
@@ -239,7 +241,8 @@ class SecureCollector:
         replies = {name: fitted[name] for name in sorted(server.counted) if name in fitted}
         if self._noise is None:
             vector = begun.at + total / samples
-        else:
+            check_resolution(begun.layout, vector, server.error() / samples)
+        else:  # The noise is much larger than the rounding error.
             vector = self._noise.expecting(begun.expected).add_to_sum(total, begun.at)
         return RoundResult(vector, outcomes, means(replies), details, reports=_reports(replies))
 

@@ -5,7 +5,7 @@ The schemes are state machines that take and return bytes, and do no I/O.
 A round of a scheme goes in steps. In each, the coordinator sends bytes to some learners and takes their answers; a
 learner that does not answer has dropped out.
 
-    server = scheme.server(names, size)
+    server = scheme.server(names, size, precision)
     while (messages := server.ask()) is not None:
         server.take(answers to the messages)        # server.fits: the learners train in this step
     total, samples = server.total()
@@ -30,12 +30,13 @@ class Scheme(Protocol):
         """The name by which a learner creates its own side of the scheme: one of `KINDS`."""
         ...
 
-    def server(self, names: Sequence[str], size: int) -> SchemeServer:
+    def server(self, names: Sequence[str], size: int, precision: int) -> SchemeServer:
         """Create the coordinator's side of one round.
 
         Args:
             names: the distinct names of the learners.
             size: how many weights the model has.
+            precision: the mean must be within about 2^-precision of the largest change.
 
         Raises:
             ConfigurationError: the scheme's arguments don't suit this many learners.
@@ -72,6 +73,10 @@ class SchemeServer(Protocol):
 
     def total(self) -> tuple[Vector, int]:
         """Return the sum of samples * change over the counted learners, and the sum of their samples."""
+        ...
+
+    def error(self) -> Vector | float:
+        """Return the largest rounding error of the numbers in `total`."""
         ...
 
 

@@ -1,9 +1,9 @@
 """Secure aggregation of trained numbers and statistics in two separate sums. No I/O.
 
-`masks` and `homomorphic` add 32-bit fixed-point numbers, whose scale follows from the largest change. The running
-variance of an unscaled input can change by 1e8 in a round, which would round every trained change to zero. The classes
-here therefore run a scheme twice within the same steps, and each message holds the two messages of the scheme. The
-second sum counts each statistic relative to its current size, so that a large statistic does not round off small ones.
+`masks` and `homomorphic` add fixed-point numbers, whose scale follows from the largest change. The running variance of
+an unscaled input can change by 1e8 in a round, which would cost every trained change its precision. The classes here
+therefore run a scheme twice within the same steps, and each message holds the two messages of the scheme. The second
+sum counts each statistic relative to its current size, so that a large statistic does not round off small ones.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .._weight_serialization import Vector
+from ._resolution import DOUBLE
 
 if TYPE_CHECKING:
     from . import Scheme, SchemeClient, SchemeServer
@@ -32,12 +33,15 @@ class TwoSumsServer:
         names: the learners.
         at: the vector with which the round starts.
         trained: the mask of the trained numbers in the vector.
+        precision: as in `Scheme.server`. The statistics are few, so they get at least the precision of float64.
     """
 
-    def __init__(self, scheme: Scheme, names: Sequence[str], at: Vector, trained: NDArray[np.bool_]) -> None:
+    def __init__(
+        self, scheme: Scheme, names: Sequence[str], at: Vector, trained: NDArray[np.bool_], precision: int
+    ) -> None:
         self._trained, self._units = trained, _units(at, trained)
-        self._first: SchemeServer = scheme.server(names, at.size - self._units.size)
-        self._second: SchemeServer = scheme.server(names, self._units.size)
+        self._first: SchemeServer = scheme.server(names, at.size - self._units.size, precision)
+        self._second: SchemeServer = scheme.server(names, self._units.size, max(precision, DOUBLE))
 
     @property
     def fits(self) -> bool:
@@ -77,6 +81,13 @@ class TwoSumsServer:
         total[self._trained], samples = self._first.total()
         total[~self._trained] = self._second.total()[0] * self._units
         return total, samples
+
+    def error(self) -> Vector:
+        """Return the largest rounding error of each number in `total`."""
+        error = np.empty(self._trained.size)
+        error[self._trained] = self._first.error()
+        error[~self._trained] = self._second.error() * self._units
+        return error
 
 
 class TwoSumsClient:

@@ -11,11 +11,12 @@ import pytest
 from agentbus.errors import ConfigurationError
 from agentbus.learning._weight_serialization import Vector
 from agentbus.learning.privacy import SchemeClient, SchemeServer, client
+from agentbus.learning.privacy._resolution import SINGLE
 from agentbus.learning.privacy.homomorphic import homomorphic
 from agentbus.learning.privacy.homomorphic._aggregation_round import DECRYPT, ENCRYPT, FIT, KEY, MAKE
 from agentbus.learning.privacy.homomorphic._tenseal_encryption import Cipher, Sum, new_key
 
-SIZE = 5000  # two blocks
+SIZE = 3000  # two blocks of words
 NAMES = ("c1", "c2", "c3", "c4")
 SAMPLES = dict(zip(NAMES, (7, 100, 2_000_000, 31), strict=True))
 
@@ -29,7 +30,7 @@ def play(
     given: Mapping[str, Vector], spoil: Callable[[str, bytes, bytes], bytes | None] = lambda *it: it[2]
 ) -> SchemeServer:
     """Plays a round. `spoil` gets a learner's name, the step and the answer, and returns what arrives, if anything."""
-    server = homomorphic().server(list(given), SIZE)
+    server = homomorphic().server(list(given), SIZE, SINGLE)
     learners: dict[str, SchemeClient] = {name: client("homomorphic", name) for name in given}
     while (messages := server.ask()) is not None:
         answers: dict[str, bytes] = {}
@@ -49,7 +50,7 @@ def expect(server: SchemeServer, given: Mapping[str, Vector], counted: tuple[str
     assert samples == sum(SAMPLES[name] for name in counted)
     largest = max(SAMPLES[name] * float(np.abs(given[name]).max()) for name in given)
     exact = sum(SAMPLES[name] * given[name].astype(np.float64) for name in counted)
-    assert total == pytest.approx(exact, rel=0, abs=len(given) ** 2 * largest / 2**29)
+    assert total == pytest.approx(exact, rel=0, abs=largest / 2**SINGLE)
 
 
 @pytest.mark.parametrize("scale", [1e-30, 1.0, 1e30])
@@ -155,9 +156,9 @@ def test_ciphertexts_of_a_thousand_learners_add_exactly():
 
 def test_homomorphic_checks_the_number_of_learners():
     with pytest.raises(ConfigurationError, match="at most 1000"):
-        homomorphic().server([str(each) for each in range(1001)], SIZE)
+        homomorphic().server([str(each) for each in range(1001)], SIZE, SINGLE)
     with pytest.raises(ValueError, match="1 learners"):
-        homomorphic().server(["c1"], SIZE)
+        homomorphic().server(["c1"], SIZE, SINGLE)
 
 
 @pytest.mark.parametrize("missing", ["tenseal", "nacl"])

@@ -13,6 +13,8 @@ import pytest
 from agentbus.errors import ConfigurationError
 from agentbus.learning._weight_serialization import Vector
 from agentbus.learning.privacy import SchemeClient, client
+from agentbus.learning.privacy._fixed_point import FixedPoint
+from agentbus.learning.privacy._resolution import SINGLE
 from agentbus.learning.privacy.masks import _messages as messages
 from agentbus.learning.privacy.masks import _secret_sharing as secret
 from agentbus.learning.privacy.masks import masks
@@ -34,7 +36,7 @@ def changes(size: int = SIZE, scale: float = 0.01) -> dict[str, Vector]:
 
 
 def play(given: Mapping[str, Vector], spoil: Spoil = lambda *it: it[2], threshold: int = 7) -> MaskedRound:
-    server = masks(threshold).server(list(given), len(next(iter(given.values()))))
+    server = masks(threshold).server(list(given), len(next(iter(given.values()))), SINGLE)
     learners: dict[str, SchemeClient] = {name: client("masks", name) for name in given}
     while (asked := server.ask()) is not None:
         answers: dict[str, bytes] = {}
@@ -50,10 +52,11 @@ def play(given: Mapping[str, Vector], spoil: Spoil = lambda *it: it[2], threshol
 def plain(given: Mapping[str, Vector], counted: tuple[str, ...], scaled: tuple[str, ...]) -> tuple[Vector, int]:
     """The sum of the same integers without masks. `scaled`: whose changes decide on the scale."""
     power = messages.scale([messages.exponent(given[name], SAMPLES[name]) for name in scaled])
-    total = np.zeros(SIZE + messages.LIMBS, messages.WORD)
+    encoding = FixedPoint.of(SINGLE, len(given))
+    total = np.zeros(SIZE * encoding.words + messages.LIMBS, messages.WORD)
     for name in counted:
-        total += messages.words(given[name], SAMPLES[name], power)
-    return messages.numbers(total, power)
+        total += messages.words(given[name], SAMPLES[name], power, encoding)
+    return messages.numbers(total, power, encoding)
 
 
 @pytest.mark.parametrize("step", [KEYS, SHARES, SUMS, SECRETS])
@@ -79,12 +82,12 @@ def test_masked_sum_is_exact_when_learners_drop_out_at_different_steps():
 
 
 @pytest.mark.parametrize("scale", [1e-36, 0.01, 1e30])
-def test_masked_mean_is_as_exact_as_float32(scale: float):
+def test_masked_mean_has_the_requested_precision(scale: float):
     given = changes(scale=scale)
     total, samples = play(given).total()
     exact = sum(SAMPLES[name] * given[name].astype(np.float64) for name in NAMES)
     largest = max(float(np.abs(change).max()) for change in given.values())
-    assert np.abs(total - exact).max() / samples < largest * len(NAMES) * 2**-30
+    assert np.abs(total - exact).max() / samples < largest * 2**-SINGLE
 
 
 def test_masked_sum_of_no_changes_is_zero():
@@ -99,7 +102,7 @@ def test_masked_changes_look_random():
     play(given, lambda _, step, answer: seen.append(answer) or answer if step == SUMS else answer)
     for answer in seen:
         found = np.frombuffer(answer, messages.WORD, offset=messages.HEAD + messages.POWER.size)
-        assert len(np.unique(found)) > 0.999 * SIZE
+        assert len(np.unique(found)) > 0.999 * found.size
         assert found.mean() == pytest.approx(2**31, rel=0.02)
 
 
@@ -136,7 +139,7 @@ def test_masked_round_notices_false_shares():
 
 def begun(until: int) -> tuple[list[MaskedLearner], Mapping[str, bytes]]:
     """Three learners before a step, and the messages of this step."""
-    server = MaskedRound("abc", 4, 2)
+    server = MaskedRound("abc", 4, 2, SINGLE)
     learners = [MaskedLearner(Random(seed).randrange) for seed in range(3)]
     for _ in range(until):
         asked = server.ask() or {}
@@ -171,7 +174,7 @@ def test_masked_learner_refuses_another_round(step: int):
 
 
 def test_masked_learner_refuses_a_threshold_of_half_the_learners():
-    server = MaskedRound("abcd", 4, 2)
+    server = MaskedRound("abcd", 4, 2, SINGLE)
     learners = {name: MaskedLearner() for name in "abcd"}
     asked = server.ask() or {}
     server.take({name: each.answer(asked[name], np.ones(4), 1) for name, each in learners.items()})
@@ -223,9 +226,9 @@ def test_masks_check_the_threshold():
     with pytest.raises(ConfigurationError, match="threshold='7'"):
         masks("7")  # type: ignore[arg-type]
     with pytest.raises(ConfigurationError, match=r"threshold=5.* 10 learners: use more than half"):
-        masks(5).server(NAMES, 4)
+        masks(5).server(NAMES, 4, SINGLE)
     with pytest.raises(ValueError, match="10 learners are available, but threshold=11"):
-        masks(11).server(NAMES, 4)
+        masks(11).server(NAMES, 4, SINGLE)
 
 
 def test_client_of_an_unknown_kind_is_refused():

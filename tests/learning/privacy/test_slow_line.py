@@ -31,7 +31,7 @@ def test_encrypted_sum_is_not_repeated_while_it_is_in_transit(bytes_per_s):
         for name in "ab":
             await sim.node(name, agents=[Adds(1)], middleware=[slow_download])
         node = await sim.node("office")
-        federation = Federation(node, [np.zeros(50_000, "f4")], name="toys", enough=2, privacy=homomorphic())
+        federation = Federation(node, [np.zeros(25_000, "f4")], name="toys", enough=2, privacy=homomorphic())
         assert [done.counted async for done in federation.rounds(1)] == [("a", "b")]
 
     Simulation().run(scenario)

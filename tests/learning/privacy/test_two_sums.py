@@ -7,6 +7,7 @@ import pytest
 
 from agentbus.learning import homomorphic, masks
 from agentbus.learning.privacy import client
+from agentbus.learning.privacy._resolution import SINGLE
 from agentbus.learning.privacy._split_secure_aggregation import TwoSumsClient, TwoSumsServer
 
 AT = np.array([0.5, 1e9, -0.5, 0.01])
@@ -17,7 +18,7 @@ SCHEMES = pytest.mark.parametrize("scheme", [masks(threshold=3), homomorphic()],
 
 
 def play(scheme, deliver):
-    server = TwoSumsServer(scheme, list(SAMPLES), AT, TRAINED)
+    server = TwoSumsServer(scheme, list(SAMPLES), AT, TRAINED, SINGLE)
     learners = {name: TwoSumsClient(partial(client, scheme.kind, name), AT, TRAINED) for name in SAMPLES}
     while (messages := server.ask()) is not None:
         answers = {
@@ -32,14 +33,14 @@ def play(scheme, deliver):
 def test_two_sums_keep_the_precision_of_every_number(scheme):
     total, samples = play(scheme, dict).total()
     assert samples == 1000
-    assert total / samples == pytest.approx(CHANGE, rel=1e-5)
+    assert total / samples == pytest.approx(CHANGE, rel=1e-12)
 
 
 @SCHEMES
 def test_two_sums_leave_out_a_learner_with_a_damaged_answer(scheme):
     server = play(scheme, lambda answers: answers | {"d": b"\xff" * 9})
     assert (list(server.counted), list(server.left_out)) == (["a", "b", "c"], ["d"])
-    assert server.total()[0] == pytest.approx(600 * CHANGE, rel=1e-5)
+    assert server.total()[0] == pytest.approx(600 * CHANGE, rel=1e-12)
 
 
 @SCHEMES

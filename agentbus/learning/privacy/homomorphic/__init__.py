@@ -16,10 +16,10 @@ The cipher is BFV (Fan and Vercauteren 2012) from TenSEAL, with 128 bits of secu
 which adds approximate numbers, would need twice the bytes, and its decrypted sums can reveal the key (Li and Micciancio
 2021, "On the Security of Homomorphic Encryption on Approximate Numbers").
 
-* **Precision**: the mean change of ten learners is within 1e-8 of the largest change, which is better than float32.
-* **Size**: each weight takes 14 bytes on the wire, and another 18 for the learner that decrypts. Weights travel in
-  blocks of 4096. Each learner receives 42 KB of keys in a round.
-* **Time**: encrypting a million weights takes half a second of CPU time.
+* **Size**: a float32 weight takes two words, and a float64 weight takes four (see `FixedPoint`). Each word takes 14
+  bytes on the wire, and another 18 for the learner that decrypts. Words travel in blocks of 4096. Each learner receives
+  42 KB of keys in a round.
+* **Time**: encrypting a million words takes half a second of CPU time.
 
 Needs the extras ``homomorphic`` and ``security``.
 """
@@ -46,7 +46,7 @@ class Homomorphic:
 
     kind = "homomorphic"
 
-    def server(self, names: Sequence[str], size: int) -> EncryptedRound:
+    def server(self, names: Sequence[str], size: int, precision: int) -> EncryptedRound:
         """Create the coordinator's side of one round.
 
         Raises:
@@ -57,7 +57,7 @@ class Homomorphic:
             raise ConfigurationError(f"homomorphic() with {len(names)} learners: sample at most {MOST} for a round")
         from ._aggregation_round import EncryptedRound
 
-        return EncryptedRound(names, size)
+        return EncryptedRound(names, size, precision)
 
 
 def homomorphic() -> Homomorphic:
@@ -67,7 +67,7 @@ def homomorphic() -> Homomorphic:
     coordinator. The coordinator sees each update's order of magnitude, and a round has at most 1,000 learners. As with
     `masks`, the coordinator must follow the protocol, learners can cheat, and the sum can reveal data.
 
-    An encrypted update is 3.5 times as large as the float32 model, and one learner also downloads a sum of that size.
+    An encrypted update is at least 7 times as large as the model, and one learner also downloads a sum of that size.
 
     Raises:
         ConfigurationError: the extra ``homomorphic`` or ``security`` is not installed.

@@ -7,7 +7,7 @@ A message starts with one byte that names the step. The rest is:
 | KEY | nothing | its public key |
 | MAKE | all public keys, to one learner | the round's key encrypted for each learner, then the encrypted cipher key |
 | FIT | the learner's copy of both keys | `POWER`, such that samples * largest change is below 2^power |
-| ENCRYPT | `POWER`; the integers count units of 2^power | the ciphertext of samples * change and of the samples |
+| ENCRYPT | `POWER` for the first word's unit, and `FORMAT` | the ciphertext of samples * change and of the samples |
 | DECRYPT | the ciphertext of the sum, to one learner | the sum as int32 |
 """
 
@@ -24,6 +24,7 @@ from nacl.utils import random
 from numpy.typing import NDArray
 
 from ..._weight_serialization import Vector
+from .._fixed_point import FIRST_BITS, FORMAT, FixedPoint
 from ._tenseal_encryption import SLOTS, Cipher, Sum, new_key
 
 KEY, MAKE, FIT, ENCRYPT, DECRYPT = b"k", b"m", b"f", b"e", b"d"
@@ -34,8 +35,6 @@ LOWEST, HIGHEST = -1074, 1024
 PUBLIC_BYTES = 32
 SEALED_BYTES = 80
 """The size of a 32-byte key after it is encrypted for one learner."""
-BITS = 30
-"""The bits available for a sum of integers, without the sign."""
 COUNTERS = 2
 """Two integers follow the weights: the lower 20 bits of the samples, and the remaining bits."""
 
@@ -48,21 +47,21 @@ def power(scaled: Vector) -> int:
 
 def unit(powers: list[int]) -> int:
     """Return the exponent of the integers' unit, chosen so that the sum over all learners fits."""
-    return max(powers) - BITS + (len(powers) - 1).bit_length()
+    return max(powers) - FIRST_BITS + (len(powers) - 1).bit_length()
 
 
-def to_integers(scaled: Vector, samples: int, counted: int) -> NDArray[np.int64]:
+def to_integers(scaled: Vector, samples: int, counted: int, encoding: FixedPoint) -> NDArray[np.int64]:
     """Encode samples * change in units of 2^counted, and the samples. Raises `ValueError` if they do not fit."""
-    if power(scaled) - counted > BITS or not 0 < samples < 1 << 40:
+    if power(scaled) - counted > FIRST_BITS or not 0 < samples < 1 << 40:
         raise ValueError(f"a change of {samples} samples does not fit in units of 2^{counted}")
-    numbers = np.rint(np.ldexp(scaled, -counted)).astype(np.int64)
-    return np.append(numbers, (samples & 0xFFFFF, samples >> 20))
+    words = encoding.split(np.ldexp(scaled, -counted))
+    return np.concatenate([*words, (samples & 0xFFFFF, samples >> 20)]).astype(np.int64)
 
 
-def from_integers(total: NDArray[np.int32], counted: int) -> tuple[Vector, int]:
+def from_integers(total: NDArray[np.int32], counted: int, encoding: FixedPoint) -> tuple[Vector, int]:
     """Decode the sum of samples * change, and the sum of the samples."""
     low, high = (int(each) for each in total[-COUNTERS:])
-    return np.ldexp(total[:-COUNTERS].astype(np.float64), counted), low + (high << 20)
+    return encoding.join(total[:-COUNTERS], counted), low + (high << 20)
 
 
 class EncryptingLearner:
@@ -83,8 +82,10 @@ class EncryptingLearner:
             return _make(body)
         if step == FIT and change is not None:
             return self._fit(body, change, samples)
-        if step == ENCRYPT and self._cipher and len(body) == POWER.size:
-            return self._cipher.encrypt(to_integers(self._scaled, self._samples, *POWER.unpack(body)))
+        if step == ENCRYPT and self._cipher and len(body) == POWER.size + FORMAT.size:
+            (counted,) = POWER.unpack_from(body)
+            encoding = FixedPoint.read(body[POWER.size :])
+            return self._cipher.encrypt(to_integers(self._scaled, self._samples, counted, encoding))
         if step == DECRYPT and self._cipher:
             return self._cipher.decrypt(body).astype("<i4", copy=False).tobytes()
         raise ValueError(f"a message of step {step!r} is invalid or out of order")
@@ -123,16 +124,18 @@ class EncryptedRound:
     Args:
         names: the learners.
         size: how many weights the model has.
+        precision: as in `Scheme.server`.
 
     Raises:
         ValueError: there are fewer than two learners.
     """
 
-    def __init__(self, names: Sequence[str], size: int) -> None:
+    def __init__(self, names: Sequence[str], size: int, precision: int) -> None:
         self.counted: Sequence[str] = ()
         self.left_out: dict[str, str] = {}
         self._there = list(names)
-        self._size = size + COUNTERS
+        self._encoding = FixedPoint.of(precision, len(names))
+        self._size = size * self._encoding.words + COUNTERS
         self._publics: dict[str, bytes] = {}
         self._unit = 0
         self._total: tuple[Vector, int] | None = None
@@ -159,6 +162,10 @@ class EncryptedRound:
             raise ValueError("the round is not over")
         return self._total
 
+    def error(self) -> float:
+        """Return the largest rounding error of the numbers in `total`."""
+        return self._encoding.error(self._unit, len(self.counted))
+
     def _take_publics(self, answers: Mapping[str, bytes]) -> None:
         self._publics = {name: answer for name, answer in answers.items() if len(answer) == PUBLIC_BYTES}
         self._keep(self._publics, "sent no public key")
@@ -184,7 +191,9 @@ class EncryptedRound:
         powers = {name: power for name, power in stated.items() if LOWEST <= power <= HIGHEST}
         self._keep(powers, "sent no change")
         self._unit = unit(list(powers.values()))
-        self._messages, self._next = dict.fromkeys(self._there, ENCRYPT + POWER.pack(self._unit)), self._take_changes
+        message = ENCRYPT + POWER.pack(self._unit) + FORMAT.pack(*self._encoding)
+        self._messages = dict.fromkeys(self._there, message)
+        self._next = self._take_changes
 
     def _take_changes(self, answers: Mapping[str, bytes]) -> None:
         total, wrong = Sum(self._size), dict[str, str]()
@@ -202,7 +211,7 @@ class EncryptedRound:
         ((name, message),) = (self._messages or {}).items()
         answer = answers.get(name, b"")
         if len(answer) == -(-self._size // SLOTS) * SLOTS * 4:
-            self._total = from_integers(np.frombuffer(answer, "<i4")[: self._size], self._unit)
+            self._total = from_integers(np.frombuffer(answer, "<i4")[: self._size], self._unit, self._encoding)
             self._messages = None
             return
         self._there.remove(name)

@@ -43,7 +43,7 @@ class Masks:
         """Return the scheme for a round with this many learners. The protocol needs a threshold above half of them."""
         return Masks(max(self.threshold, learners // 2 + 1))
 
-    def server(self, names: Sequence[str], size: int) -> MaskedRound:
+    def server(self, names: Sequence[str], size: int, precision: int) -> MaskedRound:
         """Create the coordinator's side of one round.
 
         Raises:
@@ -58,7 +58,7 @@ class Masks:
             raise ValueError(f"{len(names)} learners are available, but threshold={self.threshold}")
         from ._coordinator_side import MaskedRound
 
-        return MaskedRound(names, size, self.threshold)
+        return MaskedRound(names, size, self.threshold, precision)
 
 
 def masks(threshold: int) -> Masks:

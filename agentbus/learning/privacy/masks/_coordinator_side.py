@@ -11,6 +11,7 @@ import numpy as np
 from cryptography.hazmat.primitives.ciphers import CipherContext
 
 from ..._weight_serialization import Vector
+from .._fixed_point import FORMAT, FixedPoint
 from . import _messages as messages
 from . import _secret_sharing as secret
 from ._secret_sharing import SIZE
@@ -23,13 +24,15 @@ class MaskedRound:
         names: the learners.
         size: how many weights the model has.
         threshold: how many learners must answer each step.
+        precision: as in `Scheme.server`.
         round_id: 15 bytes that are unique to this round.
     """
 
-    def __init__(self, names: Sequence[str], size: int, threshold: int, round_id: bytes = b"") -> None:
+    def __init__(self, names: Sequence[str], size: int, threshold: int, precision: int, round_id: bytes = b"") -> None:
         self.counted: Sequence[str] = ()
         self.left_out: dict[str, str] = {}
-        self._size = size
+        self._encoding = FixedPoint.of(precision, len(names))
+        self._word_count = size * self._encoding.words + messages.LIMBS
         self._threshold = threshold
         self._round = round_id or token_bytes(messages.ROUND)
         self._step = 0
@@ -39,7 +42,8 @@ class MaskedRound:
         self._sharing: list[int] = []  # the roster positions of the learners that sent shares
         self._summed: list[int] = []  # the positions of those that also sent their sums
         self._length = messages.KEYS
-        self._messages: dict[str, bytes] | None = self._to(names, messages.START.pack(threshold, size))
+        start = messages.START.pack(threshold, size, FORMAT.pack(*self._encoding))
+        self._messages: dict[str, bytes] | None = self._to(names, start)
 
     @property
     def fits(self) -> bool:
@@ -55,6 +59,10 @@ class MaskedRound:
         if self._total is None:
             raise ValueError("there is no sum yet")
         return self._total
+
+    def error(self) -> float:
+        """Return the largest rounding error of the numbers in `total`."""
+        return self._encoding.error(-self._power, len(self.counted))
 
     def take(self, answers: Mapping[str, bytes]) -> None:
         """Process the answers of a step.
@@ -101,7 +109,7 @@ class MaskedRound:
         self._sharing = [self._roster.index(name) for name in good]
         flags = messages.flags(self._sharing, len(self._roster))
         sealed = [messages.slices(each, messages.SEALED) for each in good.values()]
-        self._length = messages.POWER.size + (self._size + messages.LIMBS) * messages.WORD.itemsize
+        self._length = messages.POWER.size + self._word_count * messages.WORD.itemsize
         self._messages = {
             self._roster[at]: self._head() + flags + b"".join(each[at] for each in sealed) for at in self._sharing
         }
@@ -115,7 +123,7 @@ class MaskedRound:
             del good[name]
         self._check(good)
         (self._power,) = messages.POWER.unpack(common)
-        self._words = np.zeros(self._size + messages.LIMBS, messages.WORD)
+        self._words = np.zeros(self._word_count, messages.WORD)
         for answer in good.values():
             self._words += np.frombuffer(answer, messages.WORD, offset=messages.POWER.size)
         self._summed = [self._roster.index(name) for name in good]
@@ -142,5 +150,5 @@ class MaskedRound:
                 mask = secret.stream(secret.agreed(found, self._keys[other][SIZE : 2 * SIZE]), self._round_id)
                 (minus if at > other else plus).append(mask)
         messages.mask(self._words, plus, minus)
-        self._total = messages.numbers(self._words, self._power)
+        self._total = messages.numbers(self._words, self._power, self._encoding)
         self.counted = [self._roster[at] for at in self._summed]

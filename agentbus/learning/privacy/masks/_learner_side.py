@@ -10,6 +10,7 @@ import numpy as np
 from cryptography.hazmat.primitives.ciphers import CipherContext
 
 from ..._weight_serialization import Vector
+from .._fixed_point import FixedPoint
 from . import _messages as messages
 from . import _secret_sharing as secret
 from ._secret_sharing import PRIME, SIZE
@@ -47,7 +48,8 @@ class MaskedLearner:
     def _begin(self, data: bytes, change: Vector | None, samples: int) -> list[bytes]:
         if len(data) != messages.START.size:
             raise ValueError(f"a start of {len(data)} bytes")
-        self._threshold, size = messages.START.unpack(data)
+        self._threshold, size, encoding = messages.START.unpack(data)
+        self._encoding = FixedPoint.read(encoding)
         if change is None or change.size != size:
             raise ValueError("wrong shape")
         self._change, self._samples = change, samples
@@ -85,7 +87,7 @@ class MaskedLearner:
         for at, each in zip(left, sealed, strict=True):
             self._shares[at] = secret.unseal(self._sealed_with(at), self._round_id, at, each)
         power = messages.scale([messages.POWER.unpack(each[2 * SIZE :])[0] for each in self._shares.values()])
-        total = messages.words(self._change, self._samples, power)
+        total = messages.words(self._change, self._samples, power, self._encoding)
         own = secret.stream(secret.as_bytes(self._own), self._round_id)
         later = [self._mask_with(at) for at in left if at > self._me]
         messages.mask(total, [own, *later], [self._mask_with(at) for at in left if at < self._me])

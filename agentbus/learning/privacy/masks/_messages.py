@@ -4,7 +4,7 @@ A message has one byte for the step, 15 bytes for the round, and then the fields
 
 | step | the coordinator sends | a learner answers |
 |---|---|---|
-| 0 | threshold, number of weights | its public keys: for the shares, the pairwise masks and its own mask |
+| 0 | threshold, number of weights, encoding | its public keys: for the shares, the pairwise masks and its own mask |
 | 1 | the keys of all learners | for each learner, sealed shares of its secrets and its exponent |
 | 2 | who is left, and their shares for this learner | the scale, and its masked words |
 | 3 | who is left | for each learner of step 2, a share of one of its secrets |
@@ -12,8 +12,8 @@ A message has one byte for the step, 15 bytes for the round, and then the fields
 A learner is identified by its position among the keys. One byte for each learner, 1 or 0, marks those that are left.
 
 Changes become integers modulo 2^32, which masks can hide and which add exactly. The scale is the largest power of two
-at which the sum of all learners still fits, so nothing is clipped. With n learners, each weight of the mean is within
-about n * 2^-30 of the largest change. For ten learners, that is better than float32.
+at which the sum of all learners still fits, so nothing is clipped. Further words hold what the first word has
+rounded off: see `FixedPoint`.
 """
 
 from __future__ import annotations
@@ -27,13 +27,14 @@ from cryptography.hazmat.primitives.ciphers import CipherContext
 from numpy.typing import NDArray
 
 from ..._weight_serialization import Vector
+from .._fixed_point import FORMAT, FixedPoint
 from ._secret_sharing import SIZE
 
 ROUND = 15
 HEAD = 1 + ROUND
 """The header's size. With `POWER` it is a multiple of 4, because numpy adds unaligned words slowly."""
-START = Struct("<IQ")
-"""The threshold and the number of weights."""
+START = Struct(f"<IQ{FORMAT.size}s")
+"""The threshold, the number of weights and the encoding."""
 POWER = Struct("<i")
 """An exponent or a scale."""
 KEYS = 3 * SIZE
@@ -91,22 +92,22 @@ def scale(exponents: Sequence[int]) -> int:
     return frexp(room / sum(2.0**each for each in exponents))[1] - 1
 
 
-def words(change: Vector, samples: int, power: int) -> Words:
-    """Encode samples * change * 2^power as rounded integers, followed by the number of samples."""
-    found = np.empty(change.size + LIMBS, WORD)
-    signed, factor, wide = found.view("<i4"), samples * 2.0**power, np.empty(BLOCK)
+def words(change: Vector, samples: int, power: int, encoding: FixedPoint) -> Words:
+    """Encode samples * change * 2^power as integers, followed by the number of samples."""
+    found = np.empty(change.size * encoding.words + LIMBS, WORD)
+    rows = found[:-LIMBS].view("<i4").reshape(encoding.words, change.size)
     for at in range(0, change.size, BLOCK):
-        part = change[at : at + BLOCK]
-        product = np.multiply(part, factor, out=wide[: part.size], dtype=np.float64)
-        signed[at : at + part.size] = np.rint(product, out=product)
-    found[change.size :] = [samples >> 16 * limb & 0xFFFF for limb in range(LIMBS)]
+        product = np.multiply(change[at : at + BLOCK], samples * 2.0**power, dtype=np.float64)
+        for row, word in zip(rows, encoding.split(product), strict=True):
+            row[at : at + BLOCK] = word
+    found[-LIMBS:] = [samples >> 16 * limb & 0xFFFF for limb in range(LIMBS)]
     return found
 
 
-def numbers(total: Words, power: int) -> tuple[Vector, int]:
+def numbers(total: Words, power: int, encoding: FixedPoint) -> tuple[Vector, int]:
     """Decode a sum of `words` into the sum of samples * change and the sum of the samples."""
     samples = sum(int(limb) << 16 * at for at, limb in enumerate(total[-LIMBS:]))
-    return total[:-LIMBS].view("<i4") * 2.0**-power, samples
+    return encoding.join(total[:-LIMBS].view("<i4"), -power), samples
 
 
 def mask(total: Words, plus: Iterable[CipherContext], minus: Iterable[CipherContext]) -> None:
