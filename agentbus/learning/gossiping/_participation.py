@@ -7,10 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from .._model import Done
 
-_CONSEQUENCE = (
-    "so the model may not reflect their data. Check their logs and their connections, and give slow learners less work "
-    "in each round."
-)
+_CONSEQUENCE = "so the model may not reflect their data. Check their logs and their connections."
 LEAST_WEIGHT = 2 / 3
 """A learner is reported if its shares had less than this fraction of the weight that timely shares would have had."""
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from ..._concurrency._tasks import wait_for_event
 from ..._support._message_limits import MIN_BYTES_PER_S
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, AgentStopped, error_text
+from ...errors import AgentBusError, AgentStopped, ConfigurationError, error_text
 from .._data_schema import DataSchema, refusal_text, schema_difference
 from .._model import DIED, LATE, NOT_FINITE, REFUSED, Done
 from .._weight_layout import ModelLayout
@@ -28,17 +28,17 @@ from ._codec import (
     to_share,
 )
 from ._local_training import GossipLearner, LocalTrainer, TrainingResult
-from ._majority import MajorityTracker
 from ._neighbour_selection import Neighbours
 from ._participation import Participation
 from ._peer_discovery import ExperimentIdentity, PeerDiscovery
+from ._peer_progress import PeerProgress
 from ._push_sum import PushSumShare, PushSumState, age, mean
 from ._share_sender import ShareSender
 from ._shared_and_frozen_weights import OTHER_FROZEN, GossipModel
 from ._topologies import Graph
 
 PATIENCE_S = 1.0
-"""How long a round may wait for a slow minority even if the majority is fast, in seconds.
+"""How long a round waits until the previous round's shares have been sent, in seconds.
 
 It is raised to three times the learner's own training time, and a second is added for each MiB of the model.
 """
@@ -50,7 +50,7 @@ LOOK_S = 0.1
 POLL_FRACTION = 0.1
 """The pause between two polls of the peers' progress, as a fraction of the round's duration so far."""
 LONG_WAIT_S = 60.0
-"""Seconds after which a wait for the majority is logged."""
+"""Seconds after which a wait for a neighbour is logged."""
 KEPT = 1_000
 """How many results of rounds are kept."""
 
@@ -101,10 +101,11 @@ class RoundLoop:
         self._training = LocalTrainer(task.learner, self._shared, task.plan)
         self._outbox = ShareSender()
         self._message_arrived = asyncio.Event()
-        self._majority = MajorityTracker(self._run, self._message_arrived.set)
+        self._peers = PeerProgress(self._run, self._message_arrived.set)
         self._sent = 0  # the last round whose shares were handed to the outbox
         self._participation = Participation(me, task.rounds)
         self._long_wait_logged = False
+        self._was_connected = False  # whether the graph has been connected in any round
         self._refused: dict[str, str] = {}  # in this round
         self._share_schemas: dict[str, DataSchema] = {}  # from the last share of each peer
         self._warned: set[str] = set()
@@ -183,7 +184,7 @@ class RoundLoop:
             return
         self.meeting.begun = True
         self._near.hear(ctx.sender, message.round, self.number + 1)
-        self._majority.record(ctx.sender, message.round)
+        self._peers.record(ctx.sender, message.round)
         try:
             if message.last:
                 is_behind = self.number + 1 < self._task.rounds
@@ -253,7 +254,7 @@ class RoundLoop:
     async def close(self) -> None:
         """Stop sending, because the learner's node is stopping."""
         await self._outbox.close()
-        await self._majority.close()
+        await self._peers.close()
 
     async def _round(self, ctx: Context) -> None:
         mixing, near, shared = self._mixing, self._near, self._shared
@@ -261,6 +262,7 @@ class RoundLoop:
             await asyncio.sleep(LOOK_S)
             return
         near.meet(self.meeting.names)
+        self._was_connected |= near.connected
         if not near.connected and self._me not in self._warned:
             self._warned.add(self._me)
             ctx.log.warning("the graph is not connected: some models cannot reach all learners", learners=near.names)
@@ -279,8 +281,8 @@ class RoundLoop:
         if self.over:
             return
         own = await self._share(model, patience_s, ctx)
-        await self._wait_for_majority(own.number, began_s, ctx)
-        await self._wait(own.number, began_s, patience_s, ctx)
+        await self._wait(own.number, began_s, ctx)
+        near.end(own.number, self.meeting.names)
         # Schemas are not compared on arrival, because a custom learner knows its own only after its first `fit`.
         shares = {
             name: share._replace(model=shared.current(share.model))
@@ -291,10 +293,17 @@ class RoundLoop:
         for name in mixed.not_finite:
             self._refuse(name, NOT_FINITE, ctx)
         mixing.end(mixed)
-        near.end(patience_s)
         self._note(trained, {name: age(shares[name], own.number) for name in mixed.counted})
         if mixing.number == self._task.rounds:
+            self._check_was_connected()
             self._end(mixing.model, ctx)
+
+    def _check_was_connected(self) -> None:
+        if not self._was_connected:
+            raise ConfigurationError(
+                f"the graph of the learners {', '.join(self._near.names)} was not connected in any round, so the model "
+                "lacks the data of some of them. Add links, or start the missing learners"
+            )
 
     async def _catch_up(self, ahead: Sequence[str], ctx: Context) -> bool:
         """Continue with the newest model of a learner that is ahead.
@@ -332,36 +341,28 @@ class RoundLoop:
         self._sent = own.number
         return own
 
-    async def _wait_for_majority(self, number: int, began_s: float, ctx: Context) -> None:
-        """Wait until all neighbours, or most of all learners, have trained for this round."""
+    async def _wait(self, number: int, began_s: float, ctx: Context) -> None:
+        """Wait until each neighbour has trained for this round, has given up or is unreachable."""
         trained_s = ctx.now()
         poll_s = trained_s + max(LOOK_S, POLL_FRACTION * (trained_s - began_s))
+        transfer_s = len(self._near.all) * self._shared.like.nbytes / SLOW_BYTES_PER_S
         polled = False
         while not self.over:
             now = ctx.now()
-            peers = self.meeting.names
-            missing = self._near.missing(number, peers)
-            if not missing or self._majority.reached(number, peers, now):
+            missing = self._near.missing(number, self.meeting.names)
+            awaited = self._peers.awaited(number, missing, now, transfer_s)
+            if not awaited:
                 return
             # If only late neighbours are missing, no share is about to arrive, so the first poll need not wait.
             if now >= poll_s or (not polled and missing.isdisjoint(self._near.timely)):
-                self._majority.poll(number, peers, ctx)
+                self._peers.poll(number, missing, ctx)
                 poll_s = now + max(LOOK_S, POLL_FRACTION * (now - began_s))
                 polled = True
             if now - trained_s >= LONG_WAIT_S and not self._long_wait_logged:
                 self._long_wait_logged = True
-                ctx.log.warning("a round is waiting for slower learners", learners=self._majority.behind(number, peers))
+                ctx.log.warning("a round is waiting for slower learners", learners=awaited)
             self._message_arrived.clear()
             await wait_for_event(self._message_arrived, LOOK_S)
-
-    async def _wait(self, number: int, began_s: float, patience_s: float, ctx: Context) -> None:
-        """Waits until the neighbours have trained for this round, or are late."""
-        while not self.over:
-            left_s = self._near.give_up(number, self.meeting.names, ctx.now() - began_s, patience_s)
-            if left_s is None:
-                return
-            self._message_arrived.clear()
-            await wait_for_event(self._message_arrived, min(left_s, LOOK_S))
 
     # -- results -------------------------------------------------------------------------------------------------------
 

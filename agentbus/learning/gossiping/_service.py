@@ -34,12 +34,11 @@ class Gossip(Agent):
     After the last round the agent still serves its model to peers, until its node stops.
 
     Training starts once `enough` peers have joined and one second has passed without another. A round waits until all
-    neighbours, or more than half of the learners, have trained. Waiting for a slow minority at most triples the
-    average time of a round. Peers that have left or given up do not count towards the majority. Warnings name
-    the learners that share a name, and the learners whose updates were so rare or so late that they had less than two
-    thirds of their normal weight.
+    neighbours have trained, so the slowest learner sets the pace. It does not wait for a peer that has left, has given
+    up, or has been unreachable for a minute. Warnings name the learners that share a name, and the learners that were
+    absent so often that they had less than two thirds of their normal weight.
 
-    If `fit` hangs on half of the learners, the others wait, and log a warning after a minute. Stop the hung nodes.
+    If a learner's `fit` hangs, the others wait, and log a warning after a minute. Stop the hung node.
 
     Peers compare their models and plans on first contact, and log a warning if they differ:
 
@@ -128,6 +127,7 @@ class Gossip(Agent):
             Closed: the node was stopped first. `weights` holds the model trained so far.
             TooFewReplies: not `enough` learners came within ten minutes.
             ConfigurationError: not `enough` learners came within ten seconds, and another experiment uses the name.
+                It is also raised if the graph was not connected in any round.
             AgentStopped: training has failed, for example because `fit` raised several times in a row. The last failure
                 is the cause.
         """

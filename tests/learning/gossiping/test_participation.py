@@ -4,9 +4,6 @@ import pytest
 
 from agentbus.learning import Done
 from agentbus.learning.gossiping._participation import Participation
-from agentbus.testing import Simulation
-
-from .test_unequal_peers import fleet
 
 
 @pytest.mark.parametrize(
@@ -28,14 +25,3 @@ def test_peer_with_rare_or_old_shares_is_reported(history, reported):
         done = Done(number=number, counted=("me", *ages), left_out={"peer": "late"} if each == "-" else {})
         participation.record(done, ages, ["peer"] if each == "d" else [])
     assert [names for _, names in participation.warnings(())] == [["peer"]] * reported
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("takes_s", "nodes"), [(1.5, 3), (0.1, 0)])
-def test_every_peer_names_a_slow_peer_that_counts_now_and_then(takes_s, nodes):
-    async def scenario(sim):
-        for peer in await fleet(sim, [0.1, 0.1, takes_s], rounds=60):
-            await peer.finished()
-        assert [entry["learners"] for entry in sim.logs if "often late" in entry["event"]] == [["n2"]] * nodes
-
-    Simulation(seed=1).run(scenario)

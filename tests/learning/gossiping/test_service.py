@@ -60,19 +60,6 @@ def test_a_late_learner_goes_on_from_the_newest_model() -> None:
 
 
 @pytest.mark.slow
-def test_a_slow_learner_holds_up_nobody_for_long() -> None:
-    async def scenario(sim: Simulation) -> None:
-        learners = {f"n{number}": gossip(number, rounds=60) for number in range(4)}
-        learners["slow"] = gossip(2.0, rounds=60, takes_s=50.0)
-        await host(sim, learners)
-        for learner in learners.values():  # the slow one gets the others' model while it still trains
-            assert place(await learner.finished()) == pytest.approx(1.5, abs=0.15)
-        assert sim.now() < 6.0  # the training takes 3 s
-
-    Simulation(seed=3).run(scenario)
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_every_run_ends_whoever_is_killed(seed: int) -> None:
     async def scenario(sim: Simulation) -> None:
@@ -242,13 +229,14 @@ def test_no_rounds_leave_the_first_model() -> None:
     Simulation(seed=8).run(scenario)
 
 
-def test_a_graph_that_is_not_connected_is_told_and_its_parts_learn() -> None:
+def test_a_graph_that_is_never_connected_fails_the_run() -> None:
     async def scenario(sim: Simulation) -> None:
         graph = links({"n0": ["n1"], "n1": ["n0"], "n2": ["n3"], "n3": ["n2"]})
         learners = {f"n{number}": gossip(number, graph=graph) for number in range(4)}
         await host(sim, learners)
-        found = [place(await learner.finished()) for learner in learners.values()]
-        assert found == pytest.approx([0.5, 0.5, 2.5, 2.5], abs=0.1)
+        for learner in learners.values():
+            with pytest.raises(ConfigurationError, match="not connected in any round"):
+                await learner.finished()
         told = [entry["node"] for entry in sim.logs if "not connected" in str(entry["event"])]
         assert sorted(told) == list(learners)
 

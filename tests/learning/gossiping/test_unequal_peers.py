@@ -1,11 +1,11 @@
-"""A round of gossip learning waits for most learners, but not for a slow minority or for failed peers."""
+"""A round of gossip learning waits for slow peers, but not for failed peers."""
 
 import asyncio
 
 import pytest
 
 from agentbus.errors import AgentStopped
-from agentbus.learning.gossiping import Gossip, _majority, complete, ring
+from agentbus.learning.gossiping import Gossip, _peer_progress, complete, ring
 from agentbus.learning.gossiping._round_loop import RoundLoop
 from agentbus.membership import Membership
 from agentbus.testing import Simulation
@@ -46,25 +46,20 @@ def test_fast_learners_wait_for_the_others(times_s, graph):
     Simulation(seed=1).run(scenario)
 
 
-@pytest.mark.slow
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
-    ("times_s", "graph"), [([1, 1, 500], complete), ([1, 1, 4], complete), ([1, 500, 1, 1, 500], ring)]
+    ("times_s", "graph"), [([0.1, 0.1, 0.1, 0.1, 1.5], complete), ([0.1, 0.1, 0.1, 0.1, 0.1, 1.5], ring)]
 )
-def test_slow_minority_at_most_triples_the_time_and_is_reported_if_it_never_counts(times_s, graph):
+def test_slow_minority_counts_as_much_as_the_others(times_s, graph):
     async def scenario(sim):
         peers = await fleet(sim, times_s, rounds=6, graph=graph)
-        await asyncio.gather(*(peer.finished() for peer, each in zip(peers, times_s, strict=True) if each == 1))
-        assert sim.now() < 3 + 3 * 6
-        await asyncio.gather(*(peer.finished() for peer in peers))
-        reported = {name for entry in sim.logs if "never counted" in entry["event"] for name in entry["learners"]}
-        assert reported == {f"n{number}" for number, each in enumerate(times_s) if each == 500}
+        models = [place(await peer.finished()) for peer in peers]
+        assert sum(models) / len(models) == pytest.approx((len(peers) - 1) / 2 * (1 - 0.9**6))
 
     Simulation(seed=1).run(scenario)
 
 
 def test_peer_that_confirms_its_long_training_is_awaited(monkeypatch):
-    monkeypatch.setattr(_majority, "UNCONFIRMED_S", 2.0)
+    monkeypatch.setattr(_peer_progress, "UNCONFIRMED_S", 2.0)
 
     async def scenario(sim):
         fast, _ = await fleet(sim, [0.1, 10], rounds=1)

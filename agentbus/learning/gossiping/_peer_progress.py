@@ -1,8 +1,7 @@
-"""Find out whether most learners have trained for a round, so that a fast minority cannot train alone.
+"""Find out which neighbours are still working on a round, so that the round waits for them.
 
-The neighbours' shares usually answer the question. But in a sparse graph, a few fast learners can be the majority of
-their own neighbourhood. A missing share can also mean that it was lost, or that its sender has given up. A learner that
-is kept waiting therefore polls the peers whose progress it does not know.
+A missing share can mean that its sender is slow. It can also mean that the share was lost, or that its sender has given
+up. A learner that is kept waiting therefore polls the neighbours whose shares are missing.
 """
 
 from __future__ import annotations
@@ -23,8 +22,8 @@ This limits the wait for an unreachable peer.
 """
 
 
-class MajorityTracker:
-    """Tracks the progress of all peers of a run.
+class PeerProgress:
+    """Tracks the progress of the peers of a run.
 
     Args:
         run: the result of `run_id`.
@@ -50,15 +49,17 @@ class MajorityTracker:
         """Return the peers that are not known to have trained for round `number`."""
         return sorted(name for name in peers if self._trained.get(name, 0) < number)
 
-    def reached(self, number: int, peers: Collection[str], now: float) -> bool:
-        """Return whether more than half of the working learners, including this one, have trained for the round."""
-        behind = self.behind(number, peers)
-        awaited = [
+    def awaited(self, number: int, peers: Collection[str], now: float, transfer_s: float) -> list[str]:
+        """Return the peers that are still working on round `number`.
+
+        Args:
+            transfer_s: how long the shares of a round can delay the reply to a poll.
+        """
+        return [
             name
-            for name in behind
-            if name not in self._failed and now - self._unconfirmed_s.get(name, now) < UNCONFIRMED_S
+            for name in self.behind(number, peers)
+            if name not in self._failed and now - self._unconfirmed_s.get(name, now) < UNCONFIRMED_S + transfer_s
         ]
-        return 1 + len(peers) - len(behind) > len(awaited)
 
     def poll(self, number: int, peers: Collection[str], ctx: Context) -> None:
         """Ask the peers that are `behind` for their progress, without waiting for the replies."""
