@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -13,7 +13,16 @@ from math import ceil, hypot
 from .._lowlevel import Speaker, logger_of
 from .._support._subjects import check_name
 from .._support._validation import count, listed, shown, text
-from ..errors import AgentBusError, AllFailed, BudgetExceeded, ConfigurationError, NoResponders, Refused, SchemaMismatch
+from ..errors import (
+    AgentBusError,
+    AllFailed,
+    BudgetExceeded,
+    ConfigurationError,
+    NoResponders,
+    Refused,
+    SchemaMismatch,
+    TooFewReplies,
+)
 from ._codec import AskStatistic, DataOffer, DescribeData, NoisyNumbers, read_columns, write_columns
 from ._noise import margin_factor, scales
 from ._questions import Count, Histogram, Mean, Sum, TableQuery, WrittenQuestion, written
@@ -33,7 +42,7 @@ class Statistic:
             Counts can be negative.
         margin: The 95% margin of error of each value. For a mean, it is an estimate.
         owners: The owners whose answers are included.
-        failures: The error of each other owner.
+        failures: The error of each other owner. It is empty unless you have passed `enough`.
         read_at: When each owner read the table behind its answer, which may be a stored one. An owner that does not
             report this time is not listed.
     """
@@ -58,6 +67,7 @@ async def ask(
     *,
     epsilon: float,
     to: str | Sequence[str],
+    enough: int | None = None,
     timeout_s: float = 60.0,
 ) -> Statistic:
     """Ask the `TableOwner` agents in `to` for a `Statistic` with differential privacy.
@@ -71,21 +81,22 @@ async def ask(
 
     Args:
         epsilon: The privacy budget to spend at each owner, rounded down to millionths.
+        enough: Accept a partial result if at least this many owners answer. By default, all owners must answer.
         timeout_s: The timeout for an owner's terms, and again for its answer.
 
     Raises:
         ConfigurationError: The question does not fit the owners' `Terms`, the terms differ between owners, or two
             processes use one owner's name. No privacy budget was spent.
-        BudgetExceeded: No owner has enough budget. The message says how much is left.
+        BudgetExceeded: Too few owners have enough budget. The message says how much is left.
+        TooFewReplies: Some owners have not answered. The error names them, and has their errors in `failures`.
         AllFailed: None of several owners has answered. A single owner's error is raised directly.
     """
     # Listen for at least 0.25 s, to detect two processes with one name, which a broker without storage cannot prevent.
     asked, cost = written(question), millionths(epsilon)
-    failures: dict[str, AgentBusError] = {}
+    owners = _Owners(to, enough)
     began_s = asyncio.get_running_loop().time()
-    query, columns, left = await _agreed_query(node, asked, _owner_names(to), timeout_s, failures)
-    owners = list(left)
-    await check_unique(node, owners, began_s)
+    query, columns, left = await _agreed_query(node, asked, owners, timeout_s)
+    await check_unique(node, list(left), began_s)
     request = AskStatistic(
         **asked._asdict(), millionths=cost, columns=write_columns(columns), rows_per_person=query.rows_per_person
     )
@@ -96,10 +107,13 @@ async def ask(
             raise SchemaMismatch(f"the answer of {owner} does not fit the question")
         return reply
 
-    answers = await _from_each(owners, answer_of, failures)
+    # An owner with too little budget either has a stored answer or refuses, so asking it first spends nothing.
+    found = await owners.call_each([owner for owner in left if left[owner] < cost], answer_of)
+    found |= await owners.call_each([owner for owner in left if left[owner] >= cost], answer_of)
+    answers = {owner: found[owner] for owner in left if owner in found}
     values, margin = combined(query, cost, [each.numbers for each in answers.values()])
     read_at = {owner: datetime.fromtimestamp(each.read_at_s, UTC) for owner, each in answers.items() if each.read_at_s}
-    return Statistic(values, margin, list(answers), failures, read_at)
+    return Statistic(values, margin, list(answers), owners.failures, read_at)
 
 
 async def margin_of(
@@ -126,7 +140,7 @@ async def margin_of(
 
     Raises:
         ConfigurationError: As for `ask`, or `rows` is missing for a mean.
-        AgentBusError: An owner has not sent its terms.
+        AgentBusError: An owner has not sent its terms. The errors are those of `ask`.
     """
     margin, warnings = await dry_run(node, question, epsilon, to, rows, timeout_s)
     for warning in warnings:
@@ -144,10 +158,7 @@ async def dry_run(
             "the margin of a mean depends on the number of rows, which is private. Give an estimate, such as "
             "--rows 5000 (rows=5000)"
         )
-    failures: dict[str, AgentBusError] = {}
-    query, _, left = await _agreed_query(node, asked, _owner_names(to), timeout_s, failures)
-    if failures:
-        raise next(iter(failures.values()))
+    query, _, left = await _agreed_query(node, asked, _Owners(to, None), timeout_s)
     warnings = [  # Too little budget is not an error, because the owner may have a stored answer.
         f"{owner} has an epsilon of {epsilon_text(amount)} left, and will refuse this question unless it has a "
         "stored answer. Use a smaller epsilon"
@@ -161,7 +172,7 @@ async def dry_run(
 
 
 async def _agreed_query(
-    node: Speaker, asked: WrittenQuestion, owners: list[str], timeout_s: float, failures: dict[str, AgentBusError]
+    node: Speaker, asked: WrittenQuestion, owners: _Owners, timeout_s: float
 ) -> tuple[TableQuery, list[Column], dict[str, int]]:
     """Compare the owners' terms. Return the query, its columns, and the budget left at each owner that replied."""
     bounds: dict[str, int] = {}
@@ -174,7 +185,7 @@ async def _agreed_query(
         bounds[owner], left[owner] = offer.rows_per_person or 1, offer.left
         return read_columns(offer.columns)
 
-    terms = await _from_each(owners, terms_of, failures)
+    terms = await owners.call_each(owners.names, terms_of)
     for name in asked.column_names():
         _compare(name, terms)
     if len({bounds[owner] for owner in terms}) > 1:
@@ -234,28 +245,47 @@ def _owner_names(to: object) -> list[str]:
     return list(dict.fromkeys(check_name(text("to", name), "owner") for name in names))
 
 
-async def _from_each[T](
-    owners: Iterable[str], call: Callable[[str], Awaitable[T]], failures: dict[str, AgentBusError]
-) -> dict[str, T]:
-    """Call all owners at once, and add their errors to `failures`. Raises if no owner has succeeded."""
-    results: dict[str, T] = {}
-    for owner, result in zip(owners, await asyncio.gather(*map(call, owners), return_exceptions=True), strict=True):
-        if isinstance(result, AgentBusError) and not isinstance(result, ConfigurationError):
-            failures[owner] = result
-        elif isinstance(result, BaseException):
-            raise result
-        else:
-            results[owner] = result
-    if results:
+class _Owners:
+    """The owners of one question, and the errors of those that have dropped out."""
+
+    def __init__(self, to: object, enough: int | None) -> None:
+        self.names = _owner_names(to)
+        self.failures: dict[str, AgentBusError] = {}
+        self._enough = len(self.names) if enough is None else count("enough", enough)
+        if not 0 < self._enough <= len(self.names):
+            raise ConfigurationError(f"enough={enough} is invalid. Use a number of owners from 1 to {len(self.names)}")
+
+    async def call_each[T](self, names: Sequence[str], call: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+        """Call these owners at once, and record their errors. Raises if too few owners remain."""
+        results: dict[str, T] = {}
+        for name, result in zip(names, await asyncio.gather(*map(call, names), return_exceptions=True), strict=True):
+            if isinstance(result, AgentBusError) and not isinstance(result, ConfigurationError):
+                self.failures[name] = result
+            elif isinstance(result, BaseException):
+                raise result
+            else:
+                results[name] = result
+        if len(self.names) - len(self.failures) < self._enough:
+            raise self._error()
         return results
-    if len(failures) == 1:
-        raise next(iter(failures.values()))
-    causes = "; ".join(f"{owner}: {error}" for owner, error in failures.items())
-    if all(isinstance(error, BudgetExceeded) for error in failures.values()):
-        raise BudgetExceeded(causes)
-    failure = AllFailed(f"no owner has answered. {causes}", failures=failures)
-    failure.retryable = any(error.retryable for error in failures.values())
-    raise failure
+
+    def _error(self) -> AgentBusError:
+        failures = self.failures
+        if len(self.names) == 1:
+            return failures[self.names[0]]
+        causes = "; ".join(f"{owner}: {error}" for owner, error in failures.items())
+        if all(isinstance(error, BudgetExceeded) for error in failures.values()):
+            return BudgetExceeded(causes)
+        if len(failures) == len(self.names):
+            failure = AllFailed(f"no owner has answered. {causes}", failures=failures)
+        else:
+            failure = TooFewReplies(
+                f"the result would lack the data of {', '.join(failures)}. Ask again, which costs no further budget, "
+                f"or accept a partial result with enough= (--enough). {causes}",
+                failures=failures,
+            )
+        failure.retryable = any(error.retryable for error in failures.values())
+        return failure
 
 
 def _compare(name: str, terms: Mapping[str, Mapping[str, Column]]) -> None:

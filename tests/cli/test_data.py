@@ -51,7 +51,9 @@ async def test_an_owner_serves_and_an_asker_asks(worlds, tmp_path):  # noqa: F81
         await line_with(owner.stdout, "north")
         assert (await command("data ask count --epsilon 0.1 --to north --dry-run")).out == "margin: 30\n"
         assert "has an epsilon of 101 left" in (await command("data ask count --epsilon 102 --to north --dry-run")).err
-        asked = await command("data ask histogram age --step 50 --where stage>=2 --epsilon 100 --to north,gone", 1)
+        question = "data ask histogram age --step 50 --where stage>=2 --epsilon 100 --to north,gone"
+        assert not (await command(question, 1)).out
+        asked = await command(f"{question} --enough 1", 1)
         assert asked.out.splitlines()[2].split() == ["50", "to", "100", "2", "0"]
         assert "from its table as it was read at 20" in asked.err
         assert "gone is not included: NoResponders" in asked.err

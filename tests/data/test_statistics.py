@@ -9,7 +9,7 @@ from math import log
 
 import pytest
 
-from agentbus import AllFailed, Node, NoResponders, Refused
+from agentbus import AllFailed, Node, NoResponders, Refused, TooFewReplies
 from agentbus.agents._agent import renew
 from agentbus.data import Count, Histogram, Mean, Sum, TableOwner, _table_owner, ask, margin_of
 from agentbus.data._codec import AskStatistic, NoisyNumbers, write_columns
@@ -228,8 +228,24 @@ async def test_an_owner_that_leaves_during_a_question_is_a_failure(tmp_path, mon
             await south.abort()
         finally:
             release.set()
-        result = await asking
-    assert (result.value, result.owners, list(result.failures)) == (5, ["north"], ["south"])
+        with pytest.raises(TooFewReplies, match="lack the data of south"):
+            await asking
+
+
+async def test_a_partial_result_needs_enough_and_a_missing_owner_costs_the_others_nothing(tmp_path):
+    async with owner(tmp_path), owner(tmp_path, "poor", epsilon=1), asker(tmp_path) as node:
+        with pytest.raises(TooFewReplies, match="lack the data of gone"):
+            await ask(node, Count(), epsilon=EXACT, to=["north", "gone"])
+        with pytest.raises(BudgetExceeded, match="poor has 1 left"):
+            await ask(node, Count(), epsilon=EXACT, to=["north", "poor"])
+        everybody = ["north", "poor", "gone"]
+        with pytest.raises(TooFewReplies, match="lack the data of gone, poor"):
+            await ask(node, Count(), epsilon=EXACT, to=everybody, enough=2)
+        with pytest.raises(ConfigurationError, match="from 1 to 3"):
+            await ask(node, Count(), epsilon=EXACT, to=everybody, enough=4)
+        assert read_records(tmp_path / "north") == []
+        result = await ask(node, Count(), epsilon=EXACT, to=everybody, enough=1)
+    assert (result.value, result.owners, list(result.failures)) == (5, ["north"], ["gone", "poor"])
 
 
 @pytest.mark.parametrize(

@@ -113,6 +113,9 @@ def _configure_ask(parser: ArgumentParser) -> None:
         help="how much of each owner's privacy budget to spend; a larger value gives a more accurate answer",
     )
     parser.add_argument("--to", action="append", required=True, metavar="OWNER,...", help="the owners to ask")
+    parser.add_argument(
+        "--enough", type=count, metavar="N", help="accept a partial result from at least N owners (default: all)"
+    )
     parser.add_argument("--dry-run", action="store_true", help="print only the answer's margin, and spend nothing")
     parser.add_argument(
         "--rows",
@@ -147,7 +150,14 @@ def _owners(arguments: Namespace) -> list[str]:
 async def _ask(arguments: Namespace) -> Statistic:
     question = _question(arguments)
     async with _node(arguments) as node:
-        return await ask(node, question, epsilon=arguments.epsilon, to=_owners(arguments), timeout_s=arguments.timeout)
+        return await ask(
+            node,
+            question,
+            epsilon=arguments.epsilon,
+            to=_owners(arguments),
+            enough=arguments.enough,
+            timeout_s=arguments.timeout,
+        )
 
 
 async def _dry_run(arguments: Namespace) -> None:
