@@ -39,7 +39,7 @@ URL = "memory://data"
 _RANDOM = Random(1)
 AGES = [int(_RANDOM.triangular(18, 95, 65)) for _ in range(10_000)]
 BUDGET = 8
-TERMS = f'person = "id"\nepsilon = {BUDGET}\none_row_per_line = true\n[columns]\nage = {{ from = 0, to = 100 }}\n'
+TERMS = f'person = "id"\nepsilon = {BUDGET}\n[columns]\nage = {{ from = 0, to = 100 }}\n'
 missed: list[str] = []
 
 
@@ -164,7 +164,7 @@ async def several_rows(folder: Path) -> None:
     visits = [(person, age) for person, age in enumerate(AGES[:1000]) for _ in range(1 + person % 5)]
     (folder / "visits.csv").write_text("id,age\n" + "".join(f"{person},{age}\n" for person, age in visits))
     columns = {"age": {"from": 0, "to": 100}}
-    terms = Terms(person="id", epsilon=10_000, columns=columns, rows_per_person=5, one_row_per_line=True)
+    terms = Terms(person="id", epsilon=10_000, columns=columns, rows_per_person=5)
     owner = TableOwner(folder / "visits.csv", terms, folder=folder / "state", new=True)
     ages = [age for _, age in visits]
     questions: dict[str, tuple[Callable[[list[str]], Count | Sum | Mean], float]] = {

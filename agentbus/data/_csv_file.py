@@ -1,7 +1,7 @@
 """Opens the CSV file of a table or a list, and reports how the file was read.
 
-Nobody but the owner can see the file, so nobody else can notice a misreading. Every guess therefore causes a warning
-that names the setting which replaces the guess. Errors may quote cells. Warnings never do, because they are logged.
+Nobody but the owner can see the file, so nobody else can notice a misreading. An ambiguous file is therefore refused,
+and the error names the setting that decides. Errors may quote cells. Warnings never do, because they are logged.
 
 If the file is invalid, the owner does not start, and the error names the line and the cause.
 """
@@ -42,7 +42,7 @@ class CsvFormat:
     encoding: str | None = None
     header: int | None = None
     missing: tuple[str, ...] | None = None
-    one_row_per_line: bool = False
+    one_row_per_line: bool = True
 
     @classmethod
     def of(cls, encoding: object, header: object, missing: object, one_row_per_line: object) -> CsvFormat:
@@ -62,7 +62,7 @@ class CsvFormat:
     @property
     def given(self) -> dict[str, Any]:
         """The settings that differ from their defaults."""
-        return {name: value for name in FORMAT_SETTINGS if (value := getattr(self, name)) not in (None, False)}
+        return {name: value for name in FORMAT_SETTINGS if (value := getattr(self, name)) != getattr(CsvFormat, name)}
 
     @cached_property
     def markers(self) -> frozenset[str]:
@@ -122,6 +122,10 @@ class Summary:
         self.examples[EXAMPLES - 1 :] = [example]
 
 
+class _AmbiguousHeader(BadInput):
+    """The file has two readings. The message already describes both."""
+
+
 class CsvFile:
     """An open file. Get it from `opened`. The `summary` is complete when `rows` has been read to its end."""
 
@@ -148,6 +152,8 @@ class CsvFile:
             _check_quotes(row, table)
             summary.rows += 1
             yield row
+        if ambiguities := self._ambiguities():
+            raise _AmbiguousHeader(f"{self.name}: {'. '.join(ambiguities)}")
         summary.warnings += self.doubts()
         if table.wrapped_count:
             lines = ", ".join(f"{first} to {last}" for first, last in table.wrapped)
@@ -155,7 +161,7 @@ class CsvFile:
             summary.warnings.append(
                 f"quoted cells join the lines {lines}{f' and those of {more:,} more rows' if more else ''}. A stray "
                 "quotation mark hides the rows up to the next one. Check these lines, or remove the line breaks and "
-                "set `one_row_per_line`"
+                "the setting `one_row_per_line`"
             )
 
     def doubts(self) -> list[str]:
@@ -169,23 +175,29 @@ class CsvFile:
             return found
         headings = [folded(cell) for cell in self.table.header]
         for column in dict.fromkeys(self._wanted or ()):
-            if column == "1" and column in headings and not headings[0]:
-                found.append(
-                    "the column with the heading '1' is read, and not the first column, which has no name. If you "
-                    "meant the first column, give it a heading"
-                )
             if headings.count(folded(column)) > 1 == self.table.header.count(column):
                 found.append(
                     f"several headings differ from {column!r} only in letter case or spaces, and column "
                     f"{self.table.header.index(column) + 1} is read. Rename the other columns"
                 )
+        return found + self._ambiguities()
+
+    def _ambiguities(self) -> list[str]:
+        """Describe the doubts that make the owner refuse the file."""
+        found: list[str] = []
+        headings = [folded(cell) for cell in self.table.header]
+        if "1" in (self._wanted or ()) and "1" in headings and not headings[0]:
+            found.append(
+                "the column with the heading '1' is read, and not the first column, which has no name. Give the first "
+                "column a heading"
+            )
         if self._settings.header is None and (other := self._other_header()):
             header = self.table.skipped + 1
             found.append(f"line {header} is read as the header, but line {other} could be the header. {_SET_HEADER}")
         return found
 
     def _other_header(self) -> int | None:
-        """Return a later line that also names the wanted columns. A row must not move the header, so it only warns."""
+        """Return a later line that also names the wanted columns. A row must not move the header."""
         table, wanted = self.table, self._wanted
         if not wanted or all(map(str.isdecimal, wanted)):
             return None
@@ -217,6 +229,8 @@ def opened(path: str | os.PathLike[str], wanted: Sequence[str] | None, settings:
             source = CsvFile(text, os.fspath(path), wanted, settings)
             try:
                 yield source
+            except _AmbiguousHeader:
+                raise
             except BadInput as error:
                 raise BadInput(". Note that ".join([str(error), *source.doubts()])) from None
     except OSError as error:

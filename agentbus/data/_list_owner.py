@@ -65,7 +65,7 @@ class ListOwner(BudgetOwner):
         encoding: str | None = None,
         header: int | None = None,
         missing: Iterable[str] | None = None,
-        one_row_per_line: bool = False,
+        one_row_per_line: bool = True,
     ) -> None:
         sodium()
         self._most = count("most", most)

@@ -110,6 +110,8 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
                 writer.writerow([texts[place].strip() for place in header])
     if isinstance(people, _RowsAsPeople):
         people.check_last_row(table.name)
+    else:
+        people.check_spellings(table.name)
     for index, key in keys:
         values = (f"{each.name}={_shown(each, cells[name][index])}" for name, each in columns.items())
         summary.examples.append(", ".join([f"{terms.person or 'line'}={key}", *values]))
@@ -292,8 +294,11 @@ class _People:
         return person
 
     def doubts(self) -> Iterator[str]:
-        """Warn of rows that may not be the people that they seem to be. They stay, because 01 and 1 may differ."""
+        """Warn of rows that may not be people."""
         yield from self._warnings
+
+    def check_spellings(self, name: str) -> None:
+        """Raise `BadInput` if two ids may be one person, whom the noise would then not hide."""
         first: dict[str, int] = {}
         pairs: list[tuple[int, int]] = []
         for person, (line, *_) in self._lines.items():
@@ -302,18 +307,17 @@ class _People:
             ) != line:
                 pairs.append((other, line))
         if pairs:
-            yield (
-                f"{len(pairs):,} of the person ids differ from another id only in leading zeros, separators or "
-                f"quotation marks, as in the lines {pairs[0][0]} and {pairs[0][1]}. Use one spelling for each person, "
-                "because otherwise the noise is too small to hide that person"
+            raise BadInput(
+                f"{name}: {len(pairs):,} of the person ids differ from another id only in leading zeros, separators or "
+                f"quotation marks, as in the lines {pairs[0][0]} and {pairs[0][1]}. Use one spelling for each person. "
+                "If these are different people, put a letter before each id"
             )
         for whole in () if self._decimal else filter(None, map(_WITH_ZERO.fullmatch, self._lines)):
             if whole[1] in self._lines:
-                yield (
-                    f"the ids in the lines {self._lines[whole[1]][0]} and {self._lines[whole[0]][0]} count as two "
-                    f"people, but are equal if the three zeros are decimals. {_SET_DECIMAL}"
+                raise BadInput(
+                    f"{name}: the ids in the lines {self._lines[whole[1]][0]} and {self._lines[whole[0]][0]} are equal "
+                    f"if the three zeros are decimals. {_SET_DECIMAL}"
                 )
-                break
 
 
 def _read_cell(read: Callable[[str], Cell], row: Row, place: int, column: Column, counts: CellCounts) -> Cell:

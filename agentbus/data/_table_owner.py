@@ -64,8 +64,8 @@ class TableOwner(BudgetOwner):
     Each new answer is recorded in `folder` before it is sent, with the asker, the question, the epsilon, the values and
     the margin. New terms or a new table do not reset the budget. A repeated question gets its stored answer, even from
     another asker or after the table has changed. It is charged again after a change to `edition`, `person`, `decimal`,
-    `rows_per_person`, `columns` or a setting for reading the file. The owner does not start if the records are damaged.
-    If they are moved or changed while it runs, it answers no new question until it is restarted.
+    `rows_per_person`, `columns`, `encoding`, `header` or `missing`. The owner does not start if the records are
+    damaged. If they are moved or changed while it runs, it answers no new question until it is restarted.
 
     Before an answer is sent, the spent total is also stored on the broker, without expiry. If that fails, the asker
     gets `StorageFailed`, and a retry is not charged twice. The owner uses the larger of the broker's total and the
@@ -137,7 +137,10 @@ class TableOwner(BudgetOwner):
         """Take the name and the folder, and load the spent budget and the stored answers."""
         async with self._serving(self._table.summary, ctx) as all_records:
             records = [record for record in all_records if record["kind"] == "statistic"]
-            self._answers = {(each["question"], each["millionths"], each["terms"]): each for each in records}
+            same = {_fingerprint(self._terms, one_row_per_line=True): self._fingerprint}
+            self._answers = {
+                (each["question"], each["millionths"], same.get(each["terms"], each["terms"])): each for each in records
+            }
             async with self._resumed_requests(ctx):
                 yield
 
@@ -255,12 +258,18 @@ def _no_programs(owner: str) -> Refused:
     return Refused(f"{owner} runs no programs, because its terms name no approvers. Ask for a statistic")
 
 
-def _fingerprint(terms: Terms) -> str:
-    """Hash the terms that decide an answer. A larger budget or another asker does not make a retry cost again."""
+def _fingerprint(terms: Terms, *, one_row_per_line: bool = False) -> str:
+    """Hash the terms that decide an answer. A larger budget or another asker does not make a retry cost again.
+
+    Args:
+        one_row_per_line: Include this setting, as some stored answers do. It only decides whether a table is refused.
+    """
     domains = sorted((name, column.domain) for name, column in terms.columns.items())
     parts: list[Any] = [terms.edition, folded(terms.person), terms.decimal, domains]
     # A setting at its default is left out, so that answers which were stored before the setting existed stay free.
-    parts += terms.csv_format.given.items()
+    parts += [setting for setting in terms.csv_format.given.items() if setting[0] != "one_row_per_line"]
+    if one_row_per_line:
+        parts.append(("one_row_per_line", True))
     if terms.rows_per_person != 1:
         parts.append(("rows_per_person", terms.rows_per_person))
     return hashlib.sha256(json.dumps(parts).encode()).hexdigest()

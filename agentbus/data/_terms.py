@@ -138,8 +138,8 @@ class Terms:
     category that is a whole number may be written with decimals or thousands separators.
 
     Args:
-        person: The column that identifies a person. Ids are compared as text, except that `17.0` equals `17`. A warning
-            names the lines of ids that differ only in formatting, such as `001` and `1`. The id `1.000` equals `1` only
+        person: The column that identifies a person. Ids are compared as text, except that `17.0` equals `17`. A table
+            is refused if ids differ only in formatting, such as `001` and `1`. The id `1.000` equals `1` only
             if `decimal` is ``"."``, and `1,000` only if it is ``","``. Give a column without a name by its position,
             such as ``"1"`` for the first column that R and pandas write. That column often has only row numbers, which
             do not protect a person with several rows. This argument is required without `row_is_person`.
@@ -162,7 +162,7 @@ class Terms:
         encoding: The file's encoding, such as ``"cp1250"`` or ``"utf-16"``. The default is UTF-8. A file that is
             not valid in its encoding is refused.
         header: The header's first line, counted from 1. The default is the first of the first 50 lines that names all
-            required columns. A second such line causes a warning.
+            required columns. If there is a second such line, you must set `header`.
         missing: The cells that stand for a missing value, such as ``["-99", "unknown"]``. Unless they are categories,
             the empty cell, `NULL`, `NA`, `N/A`, `#N/A`, `NaN`, `None`, `nil`, `\N`, `<NA>`, `(null)`, `[null]`,
             `<null>`, `-` and `--` count too. If such a word is a real id in the column `person`, pass an empty list, or
@@ -170,8 +170,8 @@ class Terms:
             applies to all of `columns`, but not to `person`. If `99` is missing in one column and real in another,
             clear those cells instead of listing it.
         one_row_per_line: Refuse line breaks in cells below the header, so that no row can change how others are read.
-            By default, they cause a warning. The privacy guarantee holds for arbitrary cells only with this setting, so
-            remove any line breaks or their column.
+            With False, a stray quotation mark can hide many rows, and the privacy guarantee does not hold for
+            arbitrary cells. Prefer to remove the line breaks or their column.
 
     Raises:
         ConfigurationError: A setting is invalid.
@@ -192,7 +192,7 @@ class Terms:
         encoding: str | None = None,
         header: int | None = None,
         missing: Iterable[str] | None = None,
-        one_row_per_line: bool = False,
+        one_row_per_line: bool = True,
     ) -> None:
         self.person, self.row_is_person = _person_column(person, row_is_person), row_is_person
         if decimal not in ("", ".", ","):

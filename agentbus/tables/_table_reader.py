@@ -164,8 +164,8 @@ class Table:
                     yield number, cells
             except csv.Error as error:
                 raise BadInput(
-                    f"{self.name}, line {number}: {error}. With `one_row_per_line`, each quoted cell must end in its "
-                    "line. Remove the stray quotation mark, or the line break in the cell"
+                    f"{self.name}, line {number}: {error}. Each quoted cell must end in its line. Remove the stray "
+                    "quotation mark. If cells have line breaks, set one_row_per_line = false (--no-one-row-per-line)"
                 ) from None
 
     def _lines(self, text: Iterable[str]) -> Iterator[str]:

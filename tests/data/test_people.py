@@ -24,8 +24,6 @@ def read(folder, text, **changes):
     [
         (",", "1.000", 2),
         (".", "1,000", 2),
-        ("", "1.000", 2),
-        ("", "1,000", 2),
         (".", "1.000", 1),
         (",", "1,000", 1),
         (",", "1.0", 1),
@@ -35,12 +33,16 @@ def read(folder, text, **changes):
 def test_id_with_zeros_is_another_person_if_it_can_be_a_thousand(tmp_path, decimal, other, people):
     summary = read(tmp_path, f"id;age\n1;30\n{other};40\n", decimal=decimal, rows_per_person=2).summary
     assert summary.people == people
-    assert ["Add decimal" in each for each in summary.warnings] == ([True] if people == 2 and not decimal else [])
+    assert not summary.warnings
 
 
-def test_id_with_and_without_a_thousands_separator_causes_a_warning(tmp_path):
-    (warning,) = read(tmp_path, "id;age\n1000;30\n1.000;40\n", decimal=",").summary.warnings
-    assert "lines 2 and 3" in warning
+@pytest.mark.parametrize(
+    ("decimal", "first", "other", "cause"),
+    [("", "1", "1.000", "Add decimal"), ("", "1", "1,000", "Add decimal"), (",", "1000", "1.000", "lines 2 and 3")],
+)
+def test_ids_that_may_be_one_number_are_refused(tmp_path, decimal, first, other, cause):
+    with pytest.raises(BadInput, match=cause):
+        read(tmp_path, f"id;age\n{first};30\n{other};40\n", decimal=decimal)
 
 
 @pytest.mark.parametrize(
@@ -68,9 +70,9 @@ def test_other_columns_without_a_name_get_their_own_remedy(tmp_path):
     assert read_list(tmp_path / "t.csv", "1", CsvFormat())[0] == ["7", "7"]
 
 
-def test_heading_that_hides_the_position_of_an_unnamed_column_causes_a_warning(tmp_path):
-    (warning,) = read(tmp_path, ",age,0,1\n0,3,7,8\n0,4,7,9\n", person="1").summary.warnings
-    assert "not the first column" in warning
+def test_heading_that_hides_the_position_of_an_unnamed_column_is_refused(tmp_path):
+    with pytest.raises(BadInput, match="not the first column"):
+        read(tmp_path, ",age,0,1\n0,3,7,8\n0,4,7,9\n", person="1")
 
 
 def test_table_with_one_column_may_have_decimal_commas(tmp_path):

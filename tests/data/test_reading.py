@@ -7,6 +7,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from agentbus.data import ListOwner
 from agentbus.data._csv_file import CsvFormat
 from agentbus.data._private_table import read_list, read_table
 from agentbus.tables import BadInput
@@ -25,7 +26,7 @@ def table(folder, content, columns=AGE, **changes):
     return read_table(saved(folder, content), terms(columns=columns, **changes))
 
 
-def entries(folder, content, encoding=None, header=None, missing=None, one_row_per_line=False):
+def entries(folder, content, encoding=None, header=None, missing=None, one_row_per_line=True):
     found, summary = read_list(saved(folder, content), "id", CsvFormat.of(encoding, header, missing, one_row_per_line))
     return found, " ".join(summary.warnings)
 
@@ -59,9 +60,10 @@ def test_a_wrong_encoding_is_refused(tmp_path, content, encoding, cause):
         entries(tmp_path, content, encoding)
 
 
-def test_two_possible_headers_cause_a_warning_that_the_setting_ends(tmp_path):
+def test_two_possible_headers_are_refused_without_the_setting(tmp_path):
     content = "Payees;;\nID;77;\n;;\nNumber;Town;ID\n1;Bonn;a\n"
-    assert "line 2 is read as the header, but line 4 could be the header. Set `header`" in entries(tmp_path, content)[1]
+    with pytest.raises(BadInput, match=r"line 2 is read as the header, but line 4 could be the header\. Set [^.]*$"):
+        entries(tmp_path, content)
     assert entries(tmp_path, content, header=4) == (["a"], "")
     assert entries(tmp_path, "id,town\na,x\nID,Town\nb,y\n") == (["a", "b"], "")
     assert entries(tmp_path, "note\n" * 70 + "id\na\n", header=71) == (["a"], "")
@@ -119,19 +121,16 @@ def test_a_missing_number_applies_in_any_spelling_but_not_to_people(tmp_path):
         assert (found.cells["x"], found.summary.warnings) == ([10, None, None], [])
 
 
-@pytest.mark.parametrize(
-    ("first", "last", "cause"),
-    [
-        ("001", "1", "the lines 2 and 5"),
-        ("1.001", "1001", "the lines 2 and 5"),
-        ("'01", "01", "the lines 2 and 5"),
-        ("1.1", "11", ""),
-        ("1", "Summers", ""),
-    ],
-)
-def test_a_doubtful_person_causes_a_warning_and_the_last_row_is_shown(tmp_path, first, last, cause):
+@pytest.mark.parametrize(("first", "last"), [("001", "1"), ("1.001", "1001"), ("'01", "01")])
+def test_two_spellings_of_one_id_are_refused(tmp_path, first, last):
+    with pytest.raises(BadInput, match="the lines 2 and 5"):
+        table(tmp_path, f"id,age\n{first},1\n2,2\n3,3\n{last},4\n")
+
+
+@pytest.mark.parametrize(("first", "last"), [("1.1", "11"), ("1", "Summers"), ("p001", "p1")])
+def test_different_ids_are_accepted_and_the_last_row_is_shown(tmp_path, first, last):
     summary = table(tmp_path, f"id,age\n{first},1\n2,2\n3,3\n{last},4\n").summary
-    assert [cause in warning for warning in summary.warnings] == [True] * bool(cause)
+    assert not summary.warnings
     assert (summary.people, [example[-1] for example in summary.examples]) == (4, ["1", "2", "4"])
 
 
@@ -162,11 +161,13 @@ def test_people_whose_numbers_a_spreadsheet_has_rounded_are_not_merged(tmp_path,
         table(tmp_path, "id,age\n1.23457E+15,1\n1.23457E+15,2\n", rows_per_person=rows)
 
 
-def test_a_stray_quote_causes_a_warning_or_with_one_row_per_line_an_error(tmp_path):
+def test_a_stray_quote_is_refused_unless_cells_may_have_line_breaks(tmp_path):
     content = 'id,note,age\n1,"dizzy,40\n2,seen,41\n\n3,scar of 2",50\n4,seen,60\n'
-    assert "join the lines 2 to 5" in table(tmp_path, content).summary.warnings[0]
+    assert "join the lines 2 to 5" in table(tmp_path, content, one_row_per_line=False).summary.warnings[0]
     with pytest.raises(BadInput, match=r"line 2: .*stray quotation mark"):
-        table(tmp_path, content, one_row_per_line=True)
+        table(tmp_path, content)
+    with pytest.raises(BadInput, match="stray quotation mark"):
+        ListOwner(saved(tmp_path, content), column="id", askers=["a"], most=1, folder=tmp_path / "list", new=True)
 
 
 @pytest.mark.parametrize("strict", [False, True])

@@ -101,7 +101,7 @@ async def test_the_margin_is_known_before_anything_is_spent(tmp_path):
         assert await margin_of(node, Mean("age"), epsilon=1, to="north", rows=1000) == pytest.approx(1.271, abs=0.001)
         with pytest.raises(ConfigurationError, match="--rows"):
             await margin_of(node, Mean("age"), **options)
-        with pytest.raises(NoResponders):
+        with pytest.raises(TooFewReplies, match="gone"):
             await margin_of(node, Count(), epsilon=1, to=["north", "gone"])
         assert read_records(tmp_path / "north") == []
         assert {each: (await ask(node, each, **options)).margin for each in margins} == margins
@@ -121,12 +121,24 @@ async def test_a_stored_answer_has_the_time_of_its_own_table(tmp_path, monkeypat
 
 
 def test_a_setting_enters_the_fingerprint_only_when_it_is_set():
-    defaults = {"rows_per_person": 1, "encoding": None, "header": None, "missing": None, "one_row_per_line": False}
+    defaults = {"rows_per_person": 1, "encoding": None, "header": None, "missing": None, "one_row_per_line": True}
     released = "21c6c6bf6c540987e7e1a16d3095e209c56b0aae049676937880d001addba1e6"  # computed by release ea65d06c
     assert _table_owner._fingerprint(terms(**defaults)) == released
-    given = {"rows_per_person": 2, "encoding": "cp1250", "header": 1, "missing": [], "one_row_per_line": True}
+    given = {"rows_per_person": 2, "encoding": "cp1250", "header": 1, "missing": []}
     changes = [{}, *({name: value} for name, value in given.items())]
-    assert len({_table_owner._fingerprint(terms(**each)) for each in changes}) == 6
+    assert len({_table_owner._fingerprint(terms(**each)) for each in changes}) == 5
+
+
+async def test_an_answer_whose_fingerprint_includes_one_row_per_line_stays_free(tmp_path):
+    first = table_owner(tmp_path, epsilon=1)
+    # computed by release e9b7e353
+    first._fingerprint = "0dc0521fd7a51787662e85835776912046f8245da2fc3906cd9f9a888b37c507"
+    async with asker(tmp_path) as node:
+        async with Node("memory://data", name="north", agents=[first]):
+            await ask(node, Count(), epsilon=1, to="north")
+        async with owner(tmp_path, epsilon=1):
+            await ask(node, Count(), epsilon=1, to="north")
+    assert len(read_records(tmp_path / "north")) == 1
 
 
 def test_the_margin_covers_95_percent_of_summed_noise():
@@ -205,7 +217,7 @@ async def test_invalid_questions_and_strangers_cost_nothing(tmp_path):
         with pytest.raises(Refused, match="'stranger' is not among the askers"):
             await ask(stranger, Count(), epsilon=1, to="north")
         with pytest.raises(AllFailed) as failed:
-            await ask(stranger, Count(), epsilon=1, to=["north", "nobody"])
+            await ask(stranger, Count(), epsilon=1, to=["north", "nobody"], enough=1)
         assert isinstance(failed.value.failures["nobody"], NoResponders)
     assert read_records(tmp_path / "north") == []
 

@@ -61,7 +61,7 @@ def test_a_number_is_read_by_the_terms_alone(tmp_path, cell, mark, steps):
         ("id,pay,town\n1,inf,\n", {}, "pay is 'inf', which is not a number"),
         ("id,pay,town\na1,1,\nA 1,2,\n", {}, "line 3: id 'A 1' is also in line 2"),
         ("id,pay,town\n17,1,\n17.0,2,\n", {}, "line 3: id '17.0' is also in line 2"),
-        ('id,pay,town\n1,1,"\n2,2,Köln\n3,3,"\n', {}, "line 2: a quoted cell.*up to line 4"),
+        ('id,pay,town\n1,1,"\n2,2,Köln\n3,3,"\n', {"one_row_per_line": False}, "line 2: a quoted cell.*up to line 4"),
         ("id,pay,town\n,1,\n", {}, "id is empty"),
         ("id,pay,town\n1,1,\nTotal,1,\n", {}, "summary"),
         ("id,pay,town\n1,1,\nTotal (n=1):,1,\n", {}, "summary"),
@@ -86,7 +86,8 @@ def test_terms_must_be_utf_8(tmp_path, encoding):
 
 
 def test_a_cell_may_have_several_lines(tmp_path):
-    assert read(tmp_path, 'id,pay,town,note\n1,1,,"one\ntwo, three, four, five\nsix"\n2,2,,\n').cells["pay"] == [2, 4]
+    content = 'id,pay,town,note\n1,1,,"one\ntwo, three, four, five\nsix"\n2,2,,\n'
+    assert read(tmp_path, content, one_row_per_line=False).cells["pay"] == [2, 4]
 
 
 def test_the_owner_is_warned_of_cells_that_are_left_out(tmp_path):

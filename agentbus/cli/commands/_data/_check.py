@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from argparse import ArgumentParser, Namespace
+from argparse import ArgumentParser, BooleanOptionalAction, Namespace
 from dataclasses import asdict
 
 from agentbus.data import Terms
@@ -30,14 +30,15 @@ def add_format(parser: ArgumentParser) -> None:
     )
     add(
         "--one-row-per-line",
-        action="store_true",
-        help="refuse line breaks in cells, so that a stray quotation mark cannot hide other rows",
+        action=BooleanOptionalAction,
+        help="refuse line breaks in cells, so that a stray quotation mark cannot hide other rows (default: refuse)",
     )
 
 
 def format_of(arguments: Namespace) -> CsvFormat:
     """Return the settings that the options of `add_format` give."""
-    return CsvFormat.of(arguments.encoding, arguments.header, arguments.missing, arguments.one_row_per_line)
+    one_row_per_line = arguments.one_row_per_line is not False
+    return CsvFormat.of(arguments.encoding, arguments.header, arguments.missing, one_row_per_line)
 
 
 def terms_of(arguments: Namespace) -> Terms:

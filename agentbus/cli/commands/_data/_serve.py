@@ -133,8 +133,13 @@ def _check_options(arguments: Namespace, kind: str, *, required: Sequence[str], 
     if missing := [f"--{name}" for name in required if not getattr(arguments, name)]:
         raise UsageError(f"serving {kind} needs {' and '.join(missing)}. See agentbus data serve --help")
     for name in _OPTIONS:
-        if getattr(arguments, name) and name not in (*required, *optional):
+        if _is_given(arguments, name) and name not in (*required, *optional):
             raise UsageError(f"--{name.replace('_', '-')} does not apply to {kind}. Leave it out")
+
+
+def _is_given(arguments: Namespace, name: str) -> bool:
+    value = getattr(arguments, name)
+    return value is not None if name == "one_row_per_line" else bool(value)
 
 
 def _execute(arguments: Namespace) -> int:
