@@ -39,7 +39,7 @@ URL = "memory://data"
 _RANDOM = Random(1)
 AGES = [int(_RANDOM.triangular(18, 95, 65)) for _ in range(10_000)]
 BUDGET = 8
-TERMS = f'person = "id"\nepsilon = {BUDGET}\n[columns]\nage = {{ from = 0, to = 100 }}\n'
+TERMS = f'person = "id"\nepsilon = {BUDGET}\naskers = ["a"]\n[columns]\nage = {{ from = 0, to = 100 }}\n'
 missed: list[str] = []
 
 
@@ -73,14 +73,14 @@ async def ask_often(
 @asynccontextmanager
 async def owners(folder: Path, count: int) -> AsyncGenerator[tuple[Node, list[str]]]:
     """Divide the ages among owners, and yield an asker and the owners' names."""
-    terms = Terms(person="id", epsilon=1000, columns={"age": {"from": 0, "to": 100}})
+    terms = Terms(person="id", epsilon=1000, askers=["a"], columns={"age": {"from": 0, "to": 100}})
     names = [f"owner-{number}-of-{count}" for number in range(count)]
     async with AsyncExitStack() as stack:
         for number, name in enumerate(names):
             table = write_table(folder / f"{name}.csv", AGES[number::count])
             owner = TableOwner(table, terms, folder=folder / name, new=True)
             await stack.enter_async_context(Node(URL, name=name, agents=[owner]))
-        yield await stack.enter_async_context(Node(URL)), names
+        yield await stack.enter_async_context(Node(URL, name="a")), names
 
 
 async def budget(folder: Path) -> None:
@@ -116,7 +116,7 @@ async def budget(folder: Path) -> None:
     await broker.start()
     owner = await serve("--new")
     try:
-        async with Node(broker.url) as node, asyncio.timeout(600), asyncio.TaskGroup() as group:
+        async with Node(broker.url, name="a") as node, asyncio.timeout(600), asyncio.TaskGroup() as group:
             for _ in range(30):
                 group.create_task(work(node))
             for kill in range(1, 11):
@@ -164,7 +164,7 @@ async def several_rows(folder: Path) -> None:
     visits = [(person, age) for person, age in enumerate(AGES[:1000]) for _ in range(1 + person % 5)]
     (folder / "visits.csv").write_text("id,age\n" + "".join(f"{person},{age}\n" for person, age in visits))
     columns = {"age": {"from": 0, "to": 100}}
-    terms = Terms(person="id", epsilon=10_000, columns=columns, rows_per_person=5)
+    terms = Terms(person="id", epsilon=10_000, askers=["a"], columns=columns, rows_per_person=5)
     owner = TableOwner(folder / "visits.csv", terms, folder=folder / "state", new=True)
     ages = [age for _, age in visits]
     questions: dict[str, tuple[Callable[[list[str]], Count | Sum | Mean], float]] = {
@@ -172,7 +172,7 @@ async def several_rows(folder: Path) -> None:
         "sums": (lambda where: Sum("age", where=where), sum(ages)),
         "means": (lambda where: Mean("age", where=where), fmean(ages)),
     }
-    async with Node(URL, name="north", agents=[owner]), Node(URL) as node:
+    async with Node(URL, name="north", agents=[owner]), Node(URL, name="a") as node:
         for name, (question, true) in questions.items():
             results = await ask_often(node, question, 1000, 0.5, ["north"])
             share = fmean(abs(result.value - true) <= result.margin for result in results)

@@ -62,8 +62,7 @@ class BudgetOwner(Agent):
                     ctx.log.info("a column was read", column=name, **asdict(counts))
                 for warning in summary.warnings:
                     ctx.log.warning(warning)
-                if self._askers:
-                    warn_of_unverified_askers(ctx)
+                warn_of_unverified_askers(ctx)
                 yield records
 
     @asynccontextmanager

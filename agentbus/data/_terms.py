@@ -68,8 +68,8 @@ def asker_names(given: object) -> tuple[str, ...]:
 
 
 def check_asker(askers: tuple[str, ...], sender: str, owner: str) -> None:
-    """Raise `Refused` unless the sender may ask. If no askers are named, everybody may ask."""
-    if askers and sender not in askers:
+    """Raise `Refused` unless the sender may ask."""
+    if sender not in askers:
         raise Refused(f"{sender!r} is not among the askers of {owner}. Use a name that this owner has allowed")
 
 
@@ -149,10 +149,9 @@ class Terms:
         columns: Maps each column that questions may use to a list of categories, or to bounds such as
             ``{"from": 0, "to": 100}``. For decimals, add a resolution such as ``"step": 0.1``. In TOML, quote names
             with a dot or a space.
-        askers: The agents or nodes that may ask. By default, the whole realm may ask for statistics.
+        askers: The agents or nodes that may ask. This argument is required, because each of them can spend the budget.
         approvers: The public keys of the people who approve programs and their outputs. By default, programs are
-            refused. Only `askers` may send programs. The owner handles these approvals itself, and needs no `Approvals`
-            agent.
+            refused. The owner handles these approvals itself, and needs no `Approvals` agent.
         decimal: The decimal mark, ``"."`` or ``","``. By default, `1,5` and `1.5` are accepted, but the ambiguous
             `1,234` is refused.
         edition: Increase this number to give earlier questions fresh answers, which are charged again.
@@ -218,10 +217,13 @@ class Terms:
         self.columns = _columns(columns)
         if row_is_person and not self.columns and header is None:
             raise ConfigurationError("the terms name no column by which to find the header. Add one, or set `header`")
-        self.askers = () if askers is None else asker_names(askers)
+        if askers is None:
+            raise ConfigurationError(
+                "the terms name no askers, so anybody could spend the privacy budget. Add a line such as "
+                'askers = ["institute"]'
+            )
+        self.askers = asker_names(askers)
         self.approvers = _strings("approvers", approvers) if approvers else ()
-        if self.approvers and not self.askers:
-            raise ConfigurationError('only askers may send programs, but there are none. Add askers = ["NAME"]')
 
     @classmethod
     def load(cls, path: str | os.PathLike[str]) -> Self:

@@ -95,8 +95,8 @@ def test_check_shows_how_a_file_is_read(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "t.csv").write_bytes("Ward 3\nid;age;town\nA 1;250;Łódź\nb2;;Bonn\nc3;7;\nd4;8;\n".encode("cp1250"))
     (tmp_path / "t.toml").write_text(
-        'person = "id"\nepsilon = 1\nencoding = "windows-1250"\n[columns]\nage = { from = 0, to = 100 }\n'
-        'town = ["Łódź"]\n',
+        'person = "id"\nepsilon = 1\naskers = ["a"]\nencoding = "windows-1250"\n'
+        '[columns]\nage = { from = 0, to = 100 }\ntown = ["Łódź"]\n',
         encoding="utf-8",
     )
     assert main(["data", "check", "t.csv", "--terms", "t.toml"]) == 0

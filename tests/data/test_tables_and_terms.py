@@ -119,7 +119,7 @@ def test_a_list_that_a_spreadsheet_has_changed_is_refused(tmp_path, rows, cause)
         ("askers = []\n" + TOML, "one or more"),
         (TOML + 'askers = ["a"]', r"above the line \[columns\]"),
         (TOML + "edition = 2", r"above the line \[columns\]"),
-        ('approvers = ["KEY"]\n' + TOML, "only askers"),
+        (TOML, "name no askers"),
         (TOML.replace("100", "0"), "must be below"),
         (TOML.replace("100", "0.5"), "not multiples of 1"),
         (TOML.replace("100", "1e15"), "larger `step`"),

@@ -16,7 +16,8 @@ from tests.data.test_spent_totals import restore
 from .releases import run, source_of
 
 TERMS = (
-    'person = "id"\nepsilon = 1\ndecimal = "."\n[columns]\nkg = { from = 0, to = 200, step = 0.1 }\nsex = ["m", "f"]\n'
+    'person = "id"\nepsilon = 1\naskers = ["north"]\ndecimal = "."\n'
+    '[columns]\nkg = { from = 0, to = 200, step = 0.1 }\nsex = ["m", "f"]\n'
 )
 QUESTIONS = (Sum("kg"), Mean("kg", where=["sex = f"]), Histogram("sex"))
 TABLE_OWNER = """
@@ -55,7 +56,7 @@ async def test_a_table_owner_keeps_its_answers_and_its_budget(server, tmp_path, 
         await ask(node, Count(), epsilon=0.25, to="north")
     # Neither the release's copy of the folder nor new settings give a new budget.
     restore(Path("backup"), Path("state"))
-    async with owner(Terms(person="id", epsilon=1, columns={}, rows_per_person=5)) as node:
+    async with owner(Terms(person="id", epsilon=1, askers=["north"], columns={}, rows_per_person=5)) as node:
         with pytest.raises(BudgetExceeded, match="has 0 left"):
             await ask(node, Count(), epsilon=0.25, to="north")
 
