@@ -1,14 +1,15 @@
 """Access checks for stored content: expiry, and readers that remain after content is added again.
 
 Expired content is never served, even before garbage collection has removed it. Adding content again never takes access
-away, so the user gets a warning that names the remaining readers.
+away, so an addition whose `readers` would have no effect raises an error that names the remaining readers.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
+from ..errors import ConfigurationError
 from ._cid import Cid
 from .store import BlockStore, Tree
 from .store._content_removal import roots_of
@@ -36,8 +37,18 @@ def holding(store: BlockStore, cid: Cid, realm: str) -> Sequence[Tree]:
             return found  # Otherwise an expired tree may have hidden a live tree with equal terms.
 
 
-def wider_access(store: BlockStore, root: Cid, terms: Tree) -> str | None:
-    """Return a warning if the content has more readers on this store than `terms` allows. This call blocks."""
+def check_access(store: BlockStore, root: Cid, terms: Tree, warn: Callable[[str], object]) -> None:
+    """Raise `ConfigurationError` if added content has more readers on this store than `terms` lists. This call blocks.
+
+    Without `readers`, the caller has asked for no restriction, so content that is already public only causes a warning.
+    """
+    if text := _wider_access(store, root, terms):
+        if terms.readers:
+            raise ConfigurationError(f"{text}. To keep that access, include it in the readers")
+        warn(text)
+
+
+def _wider_access(store: BlockStore, root: Cid, terms: Tree) -> str | None:
     found = (*store.trees(root=root, realm=terms.realm), *store.holds(root, terms.realm))
     elsewhere = [tree for tree in store.trees(root=root) if tree.public and tree.realm != terms.realm]
     wider = [tree for tree in (*found, *elsewhere) if _further_readers(tree, terms)]
@@ -49,7 +60,7 @@ def wider_access(store: BlockStore, root: Cid, terms: Tree) -> str | None:
         remedies.append(f"keep a copy of the original, run `agentbus content rm {root}` and add it again")
     if containers := roots_of(tuple(tree for tree in wider if tree.root != root)):
         remedies.append(f"run `agentbus content rm` for the content that includes it: {containers}")
-    return f"{root} can still be read by {readers}. To withdraw it, {', and '.join(remedies)}"
+    return f"{root} was added, but can still be read by {readers}. To withdraw it, {', and '.join(remedies)}"
 
 
 def _further_readers(tree: Tree, terms: Tree) -> list[str]:

@@ -12,7 +12,7 @@ from typing import IO
 
 from .._lowlevel import Port
 from ..errors import ConfigurationError, ContentFailed, ContentNotFound, DeadlineExceeded
-from ._access_checks import wider_access
+from ._access_checks import check_access
 from ._add import Addition, add, add_stream, address_of, check_source, in_own_thread, name_of, pin
 from ._block_loader import BlockLoader, leased
 from ._cid import Buffer, Cid, parse_path
@@ -80,8 +80,7 @@ class Content:
     ) -> str:
         """Add and pin data, and return its address.
 
-        Adding content again repairs damaged blocks, but never revokes access. Warnings list skipped entries, and
-        earlier readers that keep their access.
+        Adding content again repairs damaged blocks, but never revokes access. Warnings list skipped entries.
 
         The store's own folder is left out.
 
@@ -104,7 +103,7 @@ class Content:
         Raises:
             ContentNotFound: The path of an input does not exist.
             ConfigurationError: The source has another type, the arguments conflict, or no agent of this node belongs to
-                the group.
+                the group. It is also raised if an earlier addition lets others than `readers` read the content.
             Unauthorized: The group's agent has no key.
             ContentStoreFull: The store has no room.
             ContentInvalid: An input is not an address, or a folder contains a pipe, socket or device.
@@ -143,17 +142,16 @@ class Content:
         state = partial(self._origin, store, inputs, made_from) if inputs else None
         addition = await asyncio.to_thread(Addition, store, terms, self._station.hosted, state)
 
-        def warned(root: Cid) -> str:
-            if warning := wider_access(store, root, terms):
-                self._station.log.warning(warning)
+        def checked(root: Cid) -> str:
+            check_access(store, root, terms, self._station.log.warning)
             return str(root)
 
         def added(source: Path | Buffer | IO[bytes]) -> str:
-            return warned(add(addition, source, report_progress, selection=selection))
+            return checked(add(addition, source, report_progress, selection=selection))
 
         try:
             if isinstance(source, AsyncIterable):
-                cid = await asyncio.to_thread(warned, await add_stream(addition, source, report_progress))
+                cid = await asyncio.to_thread(checked, await add_stream(addition, source, report_progress))
             elif isinstance(source, (Path, Buffer)):
                 cid = await asyncio.to_thread(added, source)
             else:

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from random import Random
 
 import pytest
 
 from agentbus import Node
-from agentbus.content._access_checks import wider_access
+from agentbus.content._access_checks import check_access
 from agentbus.content._cid import Cid
 from agentbus.content.gateway._path_resolution import PublicBlocks
 from agentbus.content.store import BlockStore, Tree
-from agentbus.errors import ContentNotFound
+from agentbus.errors import ConfigurationError, ContentNotFound
 from tests.content.store.blocks import LIMIT, REALM, block
 
 DATA = Random(1).randbytes(3_000_000)
@@ -61,16 +62,17 @@ async def test_put_without_public_warns_that_content_is_still_public(tmp_path, c
     [
         (("anna", "bert"), ("anna",), "read by bert."),
         ((), ("anna",), f"read by all members of realm {REALM}."),
+        (("bert",), ("anna",), "read by bert."),
         (("anna",), ("anna", "bert"), None),
         (("anna",), (), None),
     ],
 )
-def test_adding_with_fewer_readers_names_the_others(tmp_path, before, after, named):
+def test_adding_with_fewer_readers_is_an_error_that_names_the_others(tmp_path, before, after, named):
     store, (root, data) = BlockStore(tmp_path, limit=LIMIT), block(1)
     for readers in (before, after):
         tree = store.begin(Tree(realm=REALM, readers=readers, pinned=True))
         store.write(tree, root, data)
         store.finish(tree, root, len(data))
-    warning = wider_access(store, root, Tree(realm=REALM, readers=after))
-    assert warning is None if named is None else named in warning
+    with pytest.raises(ConfigurationError, match=f"{named}.*content rm") if named else nullcontext():
+        check_access(store, root, Tree(realm=REALM, readers=after), pytest.fail)
     store.close()

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import IO
 
 from agentbus._support._state_folders import content_folder
-from agentbus.content._access_checks import wider_access
+from agentbus.content._access_checks import check_access
 from agentbus.content._add import Addition, add, address, name_of
 from agentbus.content._cid import Cid, parse_path
 from agentbus.content._group_key_handling import Hosted
@@ -167,14 +167,8 @@ def _add(
     made = replace(terms(arguments, name), group=arguments.group or "")
     with _selection(arguments) as selection, ProgressLine(f"adding {name}".rstrip()) as progress:
         root = add(Addition(store, made, hosted, state), source, progress, selection=selection)
-    warn_of_wider_access(store, root, made)
+    check_access(store, root, made, warn)
     return str(root)
-
-
-def warn_of_wider_access(store: BlockStore, root: Cid, made: Tree) -> None:
-    """Warn if an earlier addition gives more readers access to the content than this one."""
-    if text := wider_access(store, root, made):
-        warn(text)
 
 
 @contextmanager

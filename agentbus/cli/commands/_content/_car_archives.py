@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO
 
 from agentbus._text._terminal_escaping import listed_name
+from agentbus.content._access_checks import check_access
 from agentbus.content._add import Addition, blocks, keep, name_of
 from agentbus.content._car import frame, read_car, write_header
 from agentbus.content._cid import Cid
@@ -20,8 +21,8 @@ from agentbus.errors import ContentInvalid
 
 from ..._error_output import UsageError
 from ..._output import line, record
-from ._add import look_after_copies, terms, warn_of_wider_access
-from ._local_store import Get, held, is_stdout, opened, reader, writing
+from ._add import look_after_copies, terms
+from ._local_store import Get, held, is_stdout, opened, reader, warn, writing
 from ._progress import ProgressLine
 
 STD = "-"
@@ -35,7 +36,7 @@ def read(arguments: Namespace) -> int:
     with Path(arguments.file).open("rb") if named else sys.stdin.buffer as file, opened() as store:
         roots = _read(store, made, file)
         for root in roots:
-            warn_of_wider_access(store, root, made)
+            check_access(store, root, made, warn)
             if arguments.json:
                 record({"cid": str(root), "file": arguments.file})
             else:
