@@ -79,7 +79,8 @@ class BlockStore:
             if self.read_only:
                 next((folder / "segments").iterdir(), None)  # a user without access is refused here
             else:
-                (folder / "segments").mkdir(mode=0o700, parents=True, exist_ok=True)
+                folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+                (folder / "segments").mkdir(mode=0o700, exist_ok=True)
             self._network = _machine_info.network_file_system(folder)
             self._leases = StoreLeases(folder, network=bool(self._network), read_only=self.read_only)
             opened.callback(self._leases.close)
@@ -92,6 +93,7 @@ class BlockStore:
             self._reads = AccessTimes(self._index, self._now_us)
             self._reserve = DiskReserve(folder / "reserve", read_only=self.read_only)
             if not self.read_only:
+                _machine_info.protect_index(folder)
                 collecting.tidy(self._index, self._segments)
                 self._leases.prune(lambda: trees.unfinished(self._index))
             opened.pop_all()

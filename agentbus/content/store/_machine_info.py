@@ -100,3 +100,13 @@ def _text(path: Path) -> str:
 
 def _digest(*values: object) -> str:
     return blake2b(repr(values).encode(), digest_size=8).hexdigest()
+
+
+def protect_index(folder: Path) -> None:
+    """Let only those users read the index, with its file names, who may also read the store's data."""
+    readers = (folder / "segments").stat().st_mode & 0o077
+    for path in folder.glob("index.db*"):  # SQLite gives its further files the mode of the database.
+        with suppress(FileNotFoundError, PermissionError):  # In a shared store, only a file's owner can change it.
+            mode = path.stat().st_mode & 0o777
+            if mode & 0o077 & ~readers:
+                path.chmod(mode & (0o700 | readers))

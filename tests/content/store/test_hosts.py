@@ -157,3 +157,23 @@ def test_read_only_store_shows_what_its_owner_adds_later(tmp_path, monkeypatch):
 @pytest.mark.slow
 def test_second_user_does_not_lock_the_owner_out():
     run(SECOND_USER)
+
+
+def modes(folder):
+    return {path.stat().st_mode & 0o777 for path in folder.glob("index.db*")}
+
+
+def test_new_store_is_private(tmp_path):
+    with closing(BlockStore(tmp_path / "store", limit=LIMIT)) as store:
+        add(store, "diagnosis")
+        assert modes(tmp_path / "store") == {0o600}
+    assert (tmp_path / "store").stat().st_mode & 0o777 == 0o700
+
+
+@pytest.mark.parametrize(("data", "index"), [(0o700, 0o600), (0o750, 0o640)])
+def test_existing_index_is_no_more_readable_than_the_data(tmp_path, data, index):
+    BlockStore(tmp_path, limit=LIMIT).close()
+    (tmp_path / "index.db").chmod(0o644)
+    (tmp_path / "segments").chmod(data)
+    with closing(BlockStore(tmp_path, limit=LIMIT)):
+        assert modes(tmp_path) == {index}
