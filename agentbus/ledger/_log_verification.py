@@ -21,7 +21,7 @@ from ..errors import LedgerInvalid
 from ._codec import read_record
 from ._log_directory import LOCK, TEMPORARY, LogDirectory, content_of
 from ._log_reader import ATTEMPTS, Finding, Reader
-from ._log_store import ATTACHED, CHECKPOINT, JOURNAL, WITNESSED, Batch, Files, attachment_path, is_beside
+from ._log_store import ATTACHED, CHECKPOINT, JOURNAL, RUNNING, WITNESSED, Batch, Files, attachment_path, is_beside
 from ._merkle_tiles import BUNDLE, HEIGHT, WIDTH, File, TileAddress, decode_bundle, edge, place_of
 from ._mismatch_diagnosis import TreeComparison
 from ._signed_checkpoints import Checkpoint, open_checkpoint
@@ -267,7 +267,7 @@ class _Audit:
     def _strays(self, reader: Reader, paths: Iterable[str]) -> None:
         """Check the files that do not belong to a log of this size. An older tile must be a prefix of the wider
         tile."""
-        known = (CHECKPOINT, WITNESSED)
+        known = (CHECKPOINT, WITNESSED, RUNNING)
         for path in paths:
             if path in known or path == LOCK or is_beside(path) or path.startswith(JOURNAL) or path.endswith(TEMPORARY):
                 continue

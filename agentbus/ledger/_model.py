@@ -13,8 +13,8 @@ from ..users import NO_CLAIM, UserClaim
 class Kind(StrEnum):
     """The kind of event that a `Record` describes.
 
-    `SENT` and `RECEIVED` describe messages, `DECIDED` a decision, and `DONE` the end of a handler. `LOST` reports
-    records that a full queue has dropped.
+    `SENT` and `RECEIVED` describe messages, `DECIDED` a decision, and `DONE` the end of a handler. `LOST` marks a gap,
+    after a crash or after an overflow of the queue.
     """
 
     SENT = "sent"
@@ -22,7 +22,7 @@ class Kind(StrEnum):
     DECIDED = "decided"
     DONE = "done"
     LOST = "lost"
-    """Records were lost because the queue was full."""
+    """Records may be missing, because the process was killed or the queue has overflowed."""
 
 
 class Keep(StrEnum):
@@ -87,12 +87,14 @@ class LedgerConfig:
     """Settings of a `Ledger`.
 
     Attributes:
-        queue: How many records may wait to be written. A `Kind.LOST` record counts any excess.
+        queue: How many records may wait to be written before senders must wait too. Records that cannot wait
+            use a reserve of 262,144 more. A `Kind.LOST` record counts any excess.
         batch: How many records are written together. Each blocks the event loop for about 10 us.
         whole: A payload of more bytes is stored only as a digest.
         quorum: How many witnesses must cosign a checkpoint, or 0 for all.
         cosign_s: Seconds that a witness has to answer.
-        append_s: The timeout of `Ledger.append` and `Ledger.cosigned`.
+        append_s: The timeout of `Ledger.append` and `Ledger.cosigned`, and of a handler or sender that waits for
+            the log.
         retry_s: The pause after a failed write.
     """
 

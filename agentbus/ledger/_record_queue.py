@@ -1,8 +1,9 @@
 """The bounded queue that turns a node's messages and decisions into audit records.
 
-Records that arrive while the queue is full are counted by kind. As soon as there is space, one record of kind `lost`
-reports these counts in the log. The chunks of a streaming reply are combined into one record, and a reply's record
-names the sender of its request.
+While the queue is full, senders and handlers wait. Records of messages that cannot wait, such as replies, use a
+reserve. Records that exceed the reserve are counted by kind, and one record of kind `lost` reports these counts.
+
+The chunks of a streaming reply are combined into one record, and a reply's record names the sender of its request.
 """
 
 from __future__ import annotations
@@ -36,6 +37,8 @@ KEPT = 8192
 """The minimum number of recent requests that are remembered."""
 LOSSES = "agentbus.lost"
 """The type of a record of kind `lost`."""
+RESERVE = 1 << 18
+"""The number of records that a full queue still accepts from messages that have already been sent or received."""
 FACTS = 600
 """The number of bytes that usually suffices for a record without its payload."""
 Taken = tuple[bytes, asyncio.Future[int] | None]
@@ -188,6 +191,7 @@ class RecordQueue:
         max_entry: The maximum size of a record, in bytes.
         arrived: Set while records are queued.
         idle: Set while all accepted records are durable.
+        has_room: Cleared when the queue is full, and set again when it is half empty.
         shut: The error that further records raise after the log has been closed.
     """
 
@@ -200,6 +204,8 @@ class RecordQueue:
         self.arrived = asyncio.Event()
         self.idle = asyncio.Event()
         self.idle.set()
+        self.has_room = asyncio.Event()
+        self.has_room.set()
         self._rules = rules
         self._room = room
         self._whole = whole
@@ -223,24 +229,39 @@ class RecordQueue:
 
     # -- adding records ------------------------------------------------------------------------------------------------
 
-    def put_received(self, record: Record, payload: bytes) -> None:
+    def put_received(self, record: Record, payload: bytes, written: asyncio.Future[int] | None) -> None:
         """Like `put`, for a message that a handler receives. The record of the reply will name the message's sender."""
         self._askers.add(record)
-        self.put(record, payload)
+        self.put(record, payload, written, reserve=True)
 
-    def put(self, record: Record, payload: bytes = b"", written: asyncio.Future[int] | None = None) -> bool:
+    def put(
+        self,
+        record: Record,
+        payload: bytes = b"",
+        written: asyncio.Future[int] | None = None,
+        *,
+        reserve: bool = False,
+    ) -> bool:
         """Adds a record, with as much of its payload as the rules say. Returns whether they record it at all.
 
         Raises:
-            Busy: The queue is full; the record is counted as lost.
+            Busy: The queue is full, including its `reserve` if that may be used. The record is counted as lost.
             AgentBusError: The log is closed (`shut`), and the record is counted as lost.
         """
         keep = self._rules.keep(record.kind, record.subject, record.type)
         if keep is Keep.NOTHING:
             return False
-        if not self._add(record.kind, PendingRecord(self._entry, record, payload, keep, written)):
-            raise self.shut or Busy(f"{self._room} records are waiting, because the log is behind. Try again later.")
+        if not self._add(record.kind, PendingRecord(self._entry, record, payload, keep, written), reserve=reserve):
+            raise self.shut or Busy(f"{len(self)} records are waiting, because the log is behind. Try again later.")
         return True
+
+    def mark_gap(self) -> None:
+        """Add a record of kind `lost` before all others, because the previous process has not stopped cleanly."""
+        outcome = "the previous process did not stop cleanly, so its last records may be missing"
+        gap = Record(at_us=self.now_us(), kind=Kind.LOST, agent="", node=self.node, type=LOSSES, outcome=outcome)
+        self._queue.appendleft(PendingRecord(self._entry, gap, b"", Keep.FACTS, None))
+        self.arrived.set()
+        self.idle.clear()
 
     def take_decision(self, decided: DecisionRecord) -> None:
         """Adds a decision about a job. It is encoded later, when it is written."""
@@ -274,8 +295,8 @@ class RecordQueue:
             keep = self._rules.keep(Kind.SENT, answer.subject, answer.type)
             self._add(Kind.SENT, PendingRecord(self._answer, answer, None, keep, None))
 
-    def _add(self, kind: Kind, waiting: PendingRecord) -> bool:
-        if self.shut or len(self._queue) >= self._room:
+    def _add(self, kind: Kind, waiting: PendingRecord, *, reserve: bool = True) -> bool:
+        if self.shut or len(self._queue) >= self._room + (RESERVE if reserve else 0):
             self.lost += 1
             self._note_loss(kind.value)
             return False
@@ -283,6 +304,8 @@ class RecordQueue:
             self.arrived.set()
             self.idle.clear()
         self._queue.append(waiting)
+        if len(self._queue) >= self._room:
+            self.has_room.clear()
         return True
 
     def _note_loss(self, kind: str) -> None:
@@ -308,6 +331,8 @@ class RecordQueue:
             taken.append((write_record(self._losses()), None))
         if not self._queue:
             self.arrived.clear()
+        if len(self._queue) <= self._room / 2:
+            self.has_room.set()
         return taken
 
     def written(self) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -33,7 +33,7 @@ from ..faults import Fault, PeerEvent
 from ..users import claim_of
 from ._codec import HealingAction
 from ._cosignatures import CosignatureCollector
-from ._log_store import LogStore
+from ._log_store import RUNNING, LogStore
 from ._log_writer import Log
 from ._model import Kind, LedgerConfig, Record
 from ._record_queue import LONGEST_S, RecordQueue, Taken
@@ -56,8 +56,9 @@ STOP_S = 11.5
 class Ledger(Agent):
     """An agent that keeps an append-only, tamper-evident audit log of the events on its node.
 
-    See docs/guides/audit-log.md. This agent is not related to the escrow ledger. The log never waits for a witness. If
-    the queue is full, new records are dropped, and an error is logged within half a second.
+    See docs/guides/audit-log.md. This agent is not related to the escrow ledger. The log never waits for a witness.
+    While the queue is full, `publish` and `send` wait if their message would be recorded. After a crash, the first new
+    record has the kind `Kind.LOST`.
 
     The ledger starts before the other agents in ``agents=``, and stops after them. A subclass with its own
     `@on_start` or `@lifespan` starts at its position in the list, so list it first.
@@ -136,6 +137,7 @@ class Ledger(Agent):
         self._sealed = asyncio.Event()
         self._ends: list[Callable[[], None]] = []
         self._name = ""
+        self._held_types: dict[str, Callable[[], Awaitable[None]]] = {}  # The dictionary of the node's bus.
         self._logged_lost = 0
         self._batch: Sequence[Taken] = ()  # The records that are being written.
         self._failure: Closed | None = None  # Set if an unexpected error has ended the writer.
@@ -162,7 +164,7 @@ class Ledger(Agent):
 
     @property
     def lost(self) -> int:
-        """The number of records that a full queue has dropped."""
+        """The number of records that the queue has dropped."""
         return self._present._intake.lost
 
     @property
@@ -183,13 +185,13 @@ class Ledger(Agent):
             LedgerInvalid: Another process writes this log.
             Closed: The agent has ended, or an unexpected error of the store has stopped the writing.
         """
-        return self._present._put(record, payload, None)
+        return self._present._put(record, payload, None, reserve=False)
 
-    def _put(self, record: Record, payload: bytes, written: asyncio.Future[int] | None) -> bool:
+    def _put(self, record: Record, payload: bytes, written: asyncio.Future[int] | None, *, reserve: bool) -> bool:
         intake = self._intake
         if not (record.at_us and record.node):
             record = replace(record, at_us=record.at_us or intake.now_us(), node=record.node or intake.node)
-        return intake.put(record, payload, written)
+        return intake.put(record, payload, written, reserve=reserve)
 
     async def append(self, record: Record, payload: bytes = b"") -> int | None:
         """Add a record, wait until it is durable, and return its number. Return None if the rules exclude the record.
@@ -200,8 +202,11 @@ class Ledger(Agent):
             DeadlineExceeded: The record is not durable yet. It is still written as soon as the store accepts it.
         """
         written: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        if not self._present._put(record, payload, written):
+        if not self._present._put(record, payload, written, reserve=True):
             return None
+        return await self._in_time(written)
+
+    async def _in_time(self, written: asyncio.Future[int]) -> int:
         try:
             async with asyncio.timeout(self.config.append_s):
                 return await written
@@ -255,31 +260,50 @@ class Ledger(Agent):
         return DeadlineExceeded(f"not logged within {self.config.append_s:g} s: {why}; {self.waiting} records wait")
 
     def records(self) -> Middleware:
-        """Return a node or behavior middleware that records received messages and their handlers' outcomes."""
+        """Return a node or behavior middleware that records received messages and their handlers' outcomes.
+
+        A handler starts only after the record of its message is durable, and concurrent handlers share one sync. If the
+        record cannot be written, the handler does not run, and the message fails with an error of `append`.
+        """
 
         def wrap(handler: Handler) -> Handler:
             async def recorded(message: Message, ctx: Context) -> Message | None:
                 ledger = self._present
                 if ctx.me == ledger._name:
                     return await handler(message, ctx)
-                ledger._note(Kind.RECEIVED, ctx, message)
+                written = ledger._note_received(ctx, message)
                 try:
+                    if written is not None:
+                        await ledger._in_time(written)
                     reply = await handler(message, ctx)
                 except Exception as error:
-                    ledger._note(Kind.DONE, ctx, message, outcome=type(error).__name__)
+                    ledger._note_done(ctx, message, outcome=type(error).__name__)
                     raise
-                ledger._note(Kind.DONE, ctx, message)
+                ledger._note_done(ctx, message)
                 return reply
 
             return recorded
 
         return Observer(wrap)
 
-    def _note(self, kind: Kind, ctx: Context, message: Message, *, outcome: str = "") -> None:
+    def _note_received(self, ctx: Context, message: Message) -> asyncio.Future[int] | None:
+        """Queue the record of a message, and return a future for its number, unless the rules exclude it."""
+        if (record := self._record_of(Kind.RECEIVED, ctx, message)) is None:
+            return None
+        written: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._intake.put_received(record, message.SerializeToString(deterministic=True), written)
+        return written
+
+    def _note_done(self, ctx: Context, message: Message, *, outcome: str = "") -> None:
+        if (record := self._record_of(Kind.DONE, ctx, message, outcome)) is not None:
+            with suppress(AgentBusError):  # The queue counts the loss.
+                self._intake.put(record, reserve=True)
+
+    def _record_of(self, kind: Kind, ctx: Context, message: Message, outcome: str = "") -> Record | None:
         type_name = full_name(message)
         if not self._intake.wants(kind, ctx.subject, type_name):
-            return
-        record = Record(
+            return None
+        return Record(
             at_us=self._intake.now_us(),
             kind=kind,
             agent=ctx.me,
@@ -293,11 +317,6 @@ class Ledger(Agent):
             cause=ctx.cause,
             first=_first(ctx),
         )
-        with suppress(AgentBusError):  # The queue counts the loss.
-            if kind is Kind.RECEIVED:
-                self._intake.put_received(record, message.SerializeToString(deterministic=True))
-            else:
-                self._intake.put(record)
 
     # -- lifecycle -----------------------------------------------------------------------------------------------------
 
@@ -308,6 +327,10 @@ class Ledger(Agent):
         await self._store.open(ctx.transport, ctx.realm)
         try:
             await self.log.open()
+            if await self._store.read(RUNNING) is None:
+                await self._store.write([(RUNNING, b"1")])
+            else:
+                self._intake.mark_gap()
         except BaseException:
             await self._store.close()
             raise
@@ -318,6 +341,7 @@ class Ledger(Agent):
             ctx.log.warning("the log's tiles were damaged, and were rebuilt from its records")
         await self._cosignatures.open()
         self._ctx = ctx
+        self._held_types = bus_of(ctx).held_types
         if self._hear:
             self._ends = [ctx.hear_decisions(self._intake.take_decision), ctx.hear_sent(self._hear_sent)]
         self._seal_outage = OutageLog(ctx.log, "no checkpoint", "error")
@@ -346,7 +370,10 @@ class Ledger(Agent):
                 task.cancel()
                 ctx.log.error("records were not written when the node ended", records=self.waiting)
         self._intake.shut = self._intake.shut or Closed("the ledger has ended: nothing is logged any more")
+        self._release_senders()
         try:
+            if not (self.waiting or self.broken or self._failure):
+                await self._store.remove([RUNNING])
             await self.log.seal()
             if self._cosignatures.covering(self.log.size - 1) is None:
                 await self._cosignatures.close()  # The last round must not wait behind requests that hang.
@@ -359,6 +386,17 @@ class Ledger(Agent):
 
     def _hear_sent(self, subject: str, frame: Frame) -> None:
         self._intake.take_sent(subject, frame, but=self._name)
+        if not self._intake.has_room.is_set() and self._intake.wants(Kind.SENT, subject, frame.type):
+            self._held_types[frame.type] = self._wait_for_room
+
+    async def _wait_for_room(self) -> None:
+        if not await wait_for_event(self._intake.has_room, self.config.append_s):
+            raise self._late()
+
+    def _release_senders(self) -> None:
+        self._intake.has_room.set()
+        for name in [name for name, wait in self._held_types.items() if wait == self._wait_for_room]:
+            del self._held_types[name]
 
     # -- the node's decisions ------------------------------------------------------------------------------------------
 
@@ -389,7 +427,7 @@ class Ledger(Agent):
             first=_first(ctx),
         )
         with suppress(AgentBusError):  # The queue counts the loss.
-            self.put(record, event.SerializeToString(deterministic=True))
+            self._put(record, event.SerializeToString(deterministic=True), None, reserve=True)
 
     # -- writing ---------------------------------------------------------------------------------------------------
 
@@ -399,6 +437,8 @@ class Ledger(Agent):
         while True:
             await intake.arrived.wait()
             batch = self._batch = intake.take(self.config.batch)
+            if intake.has_room.is_set():
+                self._release_senders()
             if not batch and self._closing:
                 return
             try:
@@ -466,6 +506,7 @@ class Ledger(Agent):
         for _, written in (*self._batch, *self._intake.take(len(self._intake))):
             if written is not None and not written.done():
                 written.set_exception(error)
+        self._release_senders()
 
     # -- checkpoints -----------------------------------------------------------------------------------------------
 

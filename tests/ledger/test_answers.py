@@ -49,7 +49,7 @@ def test_answer_in_parts_has_one_record() -> None:
 def test_answer_names_a_requester_that_was_recorded() -> None:
     queue = intake()
     asked = Record(at_us=1, kind=Kind.RECEIVED, agent="anna", peer="bert", message_id="bert:255:3", first="eve:9:1")
-    queue.put_received(asked, b"")
+    queue.put_received(asked, b"", None)
     queue.take_sent(INBOX, frame(Part(text="yes"), None))
     answer = told(queue)[-1]
     assert (answer.peer, answer.cause, answer.first) == ("bert", "bert:255:3", "eve:9:1")

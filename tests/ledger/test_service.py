@@ -334,12 +334,13 @@ def test_a_node_that_crashes_loses_nothing_that_was_acknowledged() -> None:
         assert node is not None
         fresh = node.cells["ledger"].agent
         assert isinstance(fresh, Ledger)
-        assert fresh.log.size == 10
-        assert await fresh.append(done(10)) == 10
+        assert await fresh.append(done(10)) == 11
         await sim.sleep(2.5)
-        assert [each.subject for each in await contents(sim, node, 11)] == [f"order {number}" for number in range(11)]
+        found = await contents(sim, node, 12)
+        assert found.pop(10).kind is Kind.LOST
+        assert [each.subject for each in found] == [f"order {number}" for number in range(11)]
         assert fresh.witnessed is not None
-        assert (fresh.witnessed.checkpoint.size, fresh.refused) == (11, {})
+        assert (fresh.witnessed.checkpoint.size, fresh.refused) == (12, {})
 
     Simulation(seed=6).run(scenario)
 
@@ -418,15 +419,15 @@ def test_two_agents_that_write_one_log_are_found_out() -> None:
         first, second = ledger(sim, witnesses={}), ledger(sim, witnesses={})
         await sim.node("n", agents={"ledger": first})
         await sim.node("m", agents={"ledger": second})
-        await first.append(done(1))
+        await second.append(done(1))  # Its first record marks a gap, because the first writer has not stopped.
         with pytest.raises(LedgerInvalid, match="another process has taken over"):
-            await second.append(done(2))
+            await first.append(done(2))
         with pytest.raises(LedgerInvalid):
-            await second.append(done(3))
+            await first.append(done(3))
         with pytest.raises(LedgerInvalid):
-            second.put(done(4))
-        assert second.lost == 2
-        assert await first.append(done(5)) == 1
+            first.put(done(4))
+        assert first.lost == 2
+        assert await second.append(done(5)) == 2
 
     Simulation(seed=8).run(scenario)
 

@@ -92,7 +92,8 @@ def test_a_log_keeps_each_acknowledged_record_once_and_goes_on(seed: int) -> Non
         log = await opened(await sim.node("auditor"))
         subjects = [read_record(entry).subject for entry in await log.sealed_records()]
         assert not log.mended
-        assert len(set(subjects)) == len(subjects)
+        appended = [subject for subject in subjects if subject]  # The other records mark the crashes.
+        assert len(set(appended)) == len(appended)
         assert acknowledged.items() <= {subject: index for index, subject in enumerate(subjects)}.items()
 
     Simulation(seed, limit_s=20_000).run(scenario)
@@ -131,7 +132,7 @@ def test_the_late_append_of_a_dead_writer_does_not_end_the_log_of_its_successor(
         sim.crash("first")
         sim.storage_faults()
         await sim.node("second", agents=[second])
-        assert await second.append(record("next")) == 2
+        assert await second.append(record("next")) == 3  # Record 2 marks the crash.
 
     Simulation(1).run(scenario)
 
