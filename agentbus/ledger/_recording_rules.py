@@ -77,7 +77,7 @@ DEFAULT = (
     # These are people's signed answers, including rejected answers.
     Rule(type=f"{WIRE}AnswerRequest", kinds=_RECEIVED, keep=Keep.WHOLE),
     Rule(type=f"{WIRE}ApprovalDecided", kinds=_SENT, keep=Keep.WHOLE),
-    *(Rule(type=WIRE + name, keep=Keep.WHOLE) for name in CONVERSATIONS),
+    *(Rule(type=WIRE + name, keep=Keep.DIGEST) for name in CONVERSATIONS),
     *(Rule(type=WIRE + name, keep=Keep.FACTS) for name in TOOLS),
     Rule(type=f"{WIRE}*", kinds=frozenset({Kind.DECIDED}), keep=Keep.WHOLE),
     Rule(type=f"{WIRE}*", keep=Keep.NOTHING),
@@ -85,9 +85,9 @@ DEFAULT = (
 )
 """The default rules for what a `Ledger` records.
 
-They record the complete payloads of conversations, agreements, escrow replies, and decisions that bidders, healers or
-people have made. For calls to other agents' tools, they record only metadata (`Keep.FACTS`). They skip all other
-messages that agentbus itself defines. For every remaining message, they record the SHA-256 digest of the payload.
+They record the complete payloads of agreements, escrow replies, and decisions that bidders, healers or people have
+made. For calls to other agents' tools, they record only metadata (`Keep.FACTS`). For conversations and for your own
+messages, they record the SHA-256 digest of the payload. They skip all other messages that agentbus itself defines.
 
 Rules use full type names, such as ``agentbus.wire.v1.Ask`` for ``Ask``. Heartbeats, probes, votes and cosignatures are
 not recorded. Records of the kinds ``received`` and ``done`` need the middleware `Ledger.records`.
@@ -102,9 +102,9 @@ not recorded. Records of the kinds ``received`` and ``done`` need the middleware
   ``proof``, which ``verified_answer(proof.signed, proof.key)`` verifies without the log. The ``received`` and ``done``
   records of the approved call have the `Record.message_id` of the approved request. Approvals are in the log of the
   node that hosts `Approvals`.
-* ``Ask`` is a question to a language-model agent. One ``Part`` record holds all chunks of the answer, the names of the
+* ``Ask`` is a question to a language-model agent. One ``Part`` record covers all chunks of the answer, the names of the
   tools and the token count. An answer is split if it takes longer than 10 s or exceeds the size of a record, so a
-  killed process loses up to 10 s of chunks.
+  killed process loses up to 10 s of chunks. To store the text, add a rule with `Keep.WHOLE` for both types.
 * ``CallTool`` and ``ToolResult`` are calls of other agents' tools, whose payloads may contain secrets.
 * ``Fault``, ``PeerEvent`` and ``HealingAction`` are ``decided`` records, which are written even with ``hear=False``.
 * ``EscrowReply`` is a call that the node's `EscrowLedger` has executed or refused, with the request and its sender. A

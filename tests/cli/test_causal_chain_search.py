@@ -13,11 +13,11 @@ from pydantic import SecretStr
 from agentbus import Agent, Context, Message, on, rpc
 from agentbus.cli._main import main
 from agentbus.conversations import Ask, Model, Part, Usage, tool
-from agentbus.ledger import Kind, Record, verify
+from agentbus.ledger import DEFAULT, InBucket, Keep, Kind, Ledger, Record, Rule, Rules, verify
 from agentbus.ledger._codec import write_record
 from agentbus.testing import Simulation
-from tests.ledger.logs import LOG_KEY, write
-from tests.ledger.test_deeds import copied, ledger
+from tests.ledger.logs import LOG, LOG_KEY, write
+from tests.ledger.test_deeds import copied
 
 STORED = Path(__file__).parents[1] / "ledger" / "stored"
 
@@ -75,7 +75,11 @@ def folders(tmp_path_factory: pytest.TempPathFactory) -> Path:
     place = tmp_path_factory.mktemp("logs")
 
     async def scenario(sim: Simulation) -> None:
-        logs = {name: ledger(sim, name) for name in ("desk", "office", "stacks")}
+        rules = Rules([*(Rule(type=each.DESCRIPTOR.full_name, keep=Keep.WHOLE) for each in (Ask, Part)), *DEFAULT])
+        logs = {
+            name: Ledger(InBucket(name), LOG, witnesses={}, rules=rules, clock=sim.now)
+            for name in ("desk", "office", "stacks")
+        }
         agents = {"desk": {}, "office": {"assistant": Assistant()}, "stacks": {"library": Library()}}
         nodes = {
             name: await sim.node(name, agents={"ledger": log, **agents[name]}, middleware=[log.records()])

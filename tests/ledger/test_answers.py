@@ -6,7 +6,7 @@ import pytest
 
 from agentbus.conversations import Ask, Part
 from agentbus.errors import ModelFailed
-from agentbus.ledger import Keep, Kind, Record, Rule, Rules, read_record
+from agentbus.ledger import DEFAULT, Keep, Kind, Record, Rule, Rules, read_record
 from agentbus.ledger._record_queue import RecordQueue
 from agentbus.messaging._encoding._frames import NO_CAUSE, Cause, Frame
 from agentbus.messaging._encoding._serialization import FAILURE_TYPE, LastPart, to_failure
@@ -16,10 +16,11 @@ PART, RESULT = Part.DESCRIPTOR.full_name, ToolResult.DESCRIPTOR.full_name
 INBOX = "default.in.desk.ff"
 """Of a node whose epoch is 255."""
 END = LastPart(parts=9).SerializeToString()
+WITH_TEXT = Rules([Rule(type=PART, keep=Keep.WHOLE), *DEFAULT])
 
 
 def intake(rules: Rules | None = None, whole: int = 1000) -> RecordQueue:
-    return RecordQueue(rules or Rules(), room=100, whole=whole, clock=lambda: 7.0)
+    return RecordQueue(rules or WITH_TEXT, room=100, whole=whole, clock=lambda: 7.0)
 
 
 def told(queue: RecordQueue) -> list[Record]:
@@ -108,9 +109,9 @@ def test_sent_messages_have_their_causes() -> None:
 
 
 @pytest.mark.parametrize("kind", [Kind.SENT, Kind.RECEIVED])
-def test_conversations_are_kept_whole_and_tools_payloads_are_not(kind: Kind) -> None:
+def test_conversations_are_kept_as_digests_and_tools_payloads_not_at_all(kind: Kind) -> None:
     rules = Rules()
-    assert rules.keep(kind, "", Ask.DESCRIPTOR.full_name) is Keep.WHOLE
-    assert rules.keep(kind, "", PART) is Keep.WHOLE
+    assert rules.keep(kind, "", Ask.DESCRIPTOR.full_name) is Keep.DIGEST
+    assert rules.keep(kind, "", PART) is Keep.DIGEST
     assert rules.keep(kind, "", RESULT) is Keep.FACTS
     assert rules.keep(kind, "", "agentbus.wire.v1.CallTool") is Keep.FACTS

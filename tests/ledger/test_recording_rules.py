@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from agentbus.bidding._decision_history import DecisionHistory
 from agentbus.errors import Busy, ConfigurationError, LedgerInvalid, SubjectError
-from agentbus.ledger import Keep, Kind, Record, Rule, Rules, read_record
+from agentbus.ledger import Keep, Kind, Record, Rule, Rules, _record_queue, read_record
 from agentbus.ledger._codec import ROOM, write_record
 from agentbus.ledger._record_queue import LOSSES, RecordQueue
 from agentbus.ledger._recording_rules import DECISION
@@ -150,17 +150,18 @@ def test_what_is_no_record_is_refused(content: bytes) -> None:
     assert content, "nothing is no record: it has no kind"
 
 
-def test_what_finds_no_room_is_counted_and_the_log_says_so() -> None:
+def test_what_finds_no_room_is_counted_and_the_log_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_record_queue, "RESERVE", 1)
     queue = intake(room=3)
     record = Record(at_us=1, kind=Kind.DONE, agent="a", type="t")
     for _ in range(3):
         assert queue.put(record)
     with pytest.raises(Busy, match="3 records are waiting"):
         queue.put(record)
-    queue.take_sent("s", Frame("t", "a", 1, 0, 1, 5, [b"1", b"2"], [], [], []))
+    queue.take_sent("s", Frame("t", "a", 1, 0, 1, 5, [b"1", b"2", b"3"], [], [], []))
     assert queue.lost == 3
     taken = [read_record(entry) for entry, _ in queue.take(10)]
-    assert [each.kind for each in taken] == [Kind.DONE] * 3 + [Kind.LOST]
+    assert [each.kind for each in taken] == [Kind.DONE] * 3 + [Kind.SENT, Kind.LOST]
     assert (taken[-1].type, taken[-1].outcome, taken[-1].at_us) == (LOSSES, "3 not logged: 1 done, 2 sent", 7_000_000)
     queue.put(record)
     assert [read_record(entry).kind for entry, _ in queue.take(10)] == [Kind.DONE], "they are told once"
