@@ -171,7 +171,7 @@ async def _feed(place: Path, seconds: int) -> tuple[int, float, list[float], lis
     Returns the number of records, the seconds until the last record was durable, and the times at which checkpoints and
     cosigned checkpoints appeared. These times have a resolution of 10 ms.
     """
-    one, two = (Witness(Folder(place / signer.name), signer, logs=[KEYS[0]]) for signer in WITNESSES)
+    one, two = (Witness(Folder(place / signer.name), signer, logs=[KEYS[0]], new=True) for signer in WITNESSES)
     ledger = Ledger(
         Folder(place / "log"),
         LOG,

@@ -36,6 +36,9 @@ from ._witness_machine import (
 MAX_PROOF = 64
 """The maximum number of hashes in a proof, which suffices for a tree of 2^63 leaves."""
 
+STARTED = "witness/started"
+"""A file that shows that a witness has used its store, even if it has cosigned nothing."""
+
 _EVIDENCE = (Outcome.FORK, Outcome.ROLLBACK, Outcome.INCONSISTENT)
 
 
@@ -45,12 +48,14 @@ class Witness(Agent):
     To get the witness's newest checkpoint, call `held`, send the agent a ``HeldRequest``, or read the file
     ``witness/.../checkpoint`` in its folder. Do not store the witness's secret key on the log's machine.
 
-    A witness that has lost its files counts as dishonest (see docs/guides/voting.md#running-clerks-and-witnesses).
+    A witness that has lost its files would cosign any history, so it does not start with an empty store unless you pass
+    `new`. It cannot detect an outdated copy of its store (see docs/guides/voting.md#running-clerks-and-witnesses).
 
     Args:
         store: A `Folder` or `InBucket` that nothing else uses.
         signer: The witness's key, which must not sign anything else.
         logs: The public keys of the logs to cosign.
+        new: Allows an empty store. Remove it after the first start. It never resets a store.
         clock: Returns the Unix time.
     """
 
@@ -58,10 +63,17 @@ class Witness(Agent):
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 
     def __init__(
-        self, store: Files, signer: Signer, *, logs: Iterable[Key], clock: Callable[[], float] = time.time
+        self,
+        store: Files,
+        signer: Signer,
+        *,
+        logs: Iterable[Key],
+        new: bool = False,
+        clock: Callable[[], float] = time.time,
     ) -> None:
         self._store = store
         self._signer = signer
+        self._new = new
         self._logs = {key.name: key for key in logs}
         if any(key.kind != NOTE for key in self._logs.values()):
             raise ConfigurationError("a log's key signs notes: give Key.of(signer)")
@@ -87,7 +99,9 @@ class Witness(Agent):
         held: dict[str, CosignedCheckpoint] = {}
         kinds = [(origin, outcome) for origin in self._logs for outcome in _EVIDENCE]
         # A read from a cluster can take a second, but concurrent reads wait together.
-        contents = await asyncio.gather(*(self._store.read(_path(origin)) for origin in self._logs))
+        started, *contents = await asyncio.gather(*map(self._store.read, [STARTED, *map(_path, self._logs)]))
+        if started is None and not any(contents):
+            await self._start_new_store(ctx)
         counts = await asyncio.gather(*(self._read_evidence(*kind) for kind in kinds))
         for (origin, key), content in zip(self._logs.items(), contents, strict=True):
             if content is not None:
@@ -95,6 +109,18 @@ class Witness(Agent):
                 held[origin] = CosignedCheckpoint(checkpoint, bytes(Note(note.text, _by(note, key))))
                 self._cosigned[origin] = content
         self._machine = WitnessMachine(held, dict(zip(kinds, counts, strict=True)))
+
+    async def _start_new_store(self, ctx: Context) -> None:
+        try:
+            if not self._new:
+                raise ConfigurationError(
+                    f"the store of the witness {ctx.me!r} is empty, so the witness would cosign any history. Name the "
+                    "store that it has used before, or pass new=True if it has never cosigned these logs"
+                )
+            await self._store.write([(STARTED, b"1")])
+        except BaseException:
+            await self._store.close()
+            raise
 
     async def _read_evidence(self, origin: str, outcome: Outcome) -> int:
         for number in range(MAX_EVIDENCE):

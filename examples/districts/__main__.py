@@ -30,7 +30,9 @@ async def main(folder: Path) -> None:
         log=Key.of(log_key),
         witnesses={name: Key.of(signer, COSIGNATURE) for name, signer in signers.items()},
     )
-    witnesses = {name: Witness(Folder(folder / name), signer, logs=[charter.log]) for name, signer in signers.items()}
+    witnesses = {
+        name: Witness(Folder(folder / name), signer, logs=[charter.log], new=True) for name, signer in signers.items()
+    }
     districts = {name: District(charter, keys[name], seed) for seed, name in enumerate(NAMES)}
 
     async with (

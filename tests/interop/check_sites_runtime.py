@@ -241,7 +241,7 @@ async def test_a_ledger_a_sharded_job_a_clerk_and_a_coordinator_at_a_site_contin
         "ledger": EscrowLedger(issuer="bank"),
         "sums": Sums(job, config=local()),
         "adder": Adder(),
-        "witness": Witness(Folder(tmp_path / "witness"), witness_key, logs=[charter.log]),
+        "witness": Witness(Folder(tmp_path / "witness"), witness_key, logs=[charter.log], new=True),
         "clerk": Clerk(charter, InBucket("decisions", under="clerk"), log_key),
         "member": Member(charter, key),
     }

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from agentbus.errors import Closed, ConfigurationError, DeadlineExceeded, LedgerInvalid
+from agentbus.errors import AgentStopped, Closed, ConfigurationError, DeadlineExceeded, LedgerInvalid
 from agentbus.ledger import COSIGNATURE, Ed25519, InBucket, Key, Kind, Ledger, LedgerConfig, Record, Witness
 from agentbus.testing import Simulation
 
@@ -17,7 +17,9 @@ KEYS = {name: Key.of(signer, COSIGNATURE) for name, signer in SIGNERS.items()}
 
 def test_cosigned_returns_as_soon_as_the_quorum_has_signed():
     ledger = Ledger(InBucket("log"), LOG, witnesses=KEYS, config=LedgerConfig(quorum=3), hear=False)
-    witnesses = {name: Witness(InBucket(name), signer, logs=[Key.of(LOG)]) for name, signer in SIGNERS.items()}
+    witnesses = {
+        name: Witness(InBucket(name), signer, logs=[Key.of(LOG)], new=True) for name, signer in SIGNERS.items()
+    }
 
     async def cosigners():
         number = await ledger.append(Record(at_us=0, kind=Kind.DECIDED, agent="a", type="office.rule"))
@@ -56,3 +58,18 @@ async def test_cosigned_needs_witnesses_and_a_running_ledger():
         await Ledger(InBucket("log"), LOG, witnesses={}).cosigned(0)
     with pytest.raises(Closed, match="not running"):
         await Ledger(InBucket("log"), LOG, witnesses=KEYS).cosigned(0)
+
+
+def test_witness_starts_with_an_empty_store_only_if_it_is_new():
+    async def scenario(sim):
+        def witness(bucket, **options):
+            return [Witness(InBucket(bucket), SIGNERS["a"], logs=[Key.of(LOG)], **options)]
+
+        await sim.node("first", agents=witness("kept", new=True))
+        await sim.stop("first")
+        await sim.node("second", agents=witness("kept"))
+        await sim.stop("second")
+        with pytest.raises(AgentStopped, match="would cosign any history"):
+            await sim.node("third", agents=witness("lost"))
+
+    Simulation().run(scenario)

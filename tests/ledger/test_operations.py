@@ -77,7 +77,7 @@ def test_a_failing_witness_is_a_problem_until_it_cosigns(quorum: int, replaced: 
     async def scenario(sim: Simulation) -> None:
         await witnesses(sim)
         await sim.stop("two")
-        await sim.node("wrong", agents={"two": Witness(InBucket("wrong"), TWO, logs=[])} if replaced else {})
+        await sim.node("wrong", agents={"two": Witness(InBucket("wrong"), TWO, logs=[], new=True)} if replaced else {})
         log = ledger(sim, config=LedgerConfig(quorum=quorum))
         await sim.node("bank", agents=[log])
         observer = await sim.node("observer")

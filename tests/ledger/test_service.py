@@ -74,7 +74,7 @@ async def witnesses(sim: Simulation) -> dict[str, Witness]:
     """Two, on nodes of their own."""
     made: dict[str, Witness] = {}
     for name, signer in (("one", ONE), ("two", TWO)):
-        made[name] = Witness(InBucket(name), signer, logs=[LOG_KEY], clock=sim.now)
+        made[name] = Witness(InBucket(name), signer, logs=[LOG_KEY], new=True, clock=sim.now)
         await sim.node(name, agents={name: made[name]})
     return made
 
@@ -474,7 +474,7 @@ def test_settings_that_cannot_work_are_refused(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match="COSIGNATURE"):
         Ledger(folder, LOG, witnesses={"one": Key.of(ONE)})
     with pytest.raises(ConfigurationError, match="signs notes"):
-        Witness(folder, ONE, logs=[ONE_KEY])
+        Witness(folder, ONE, logs=[ONE_KEY], new=True)
     for wrong in ({"queue": 0}, {"batch": 0}, {"whole": -1}, {"cosign_s": 0.0}, {"retry_s": -1.0}):
         with pytest.raises(ConfigurationError):
             LedgerConfig(**wrong)  # type: ignore[arg-type]
@@ -482,8 +482,8 @@ def test_settings_that_cannot_work_are_refused(tmp_path: Path) -> None:
 
 async def test_a_log_in_jetstream_is_witnessed_over_nats_and_audited_from_a_copy(nats_url: str, tmp_path: Path) -> None:
     made: dict[str, Agent] = {
-        "one": Witness(InBucket("one", max_bytes=1 << 20), ONE, logs=[LOG_KEY]),
-        "two": Witness(InBucket("two", max_bytes=1 << 20), TWO, logs=[LOG_KEY]),
+        "one": Witness(InBucket("one", max_bytes=1 << 20), ONE, logs=[LOG_KEY], new=True),
+        "two": Witness(InBucket("two", max_bytes=1 << 20), TWO, logs=[LOG_KEY], new=True),
     }
     store = InBucket("wide", max_bytes=64 << 20)
     log = Ledger(store, LOG, witnesses=WITNESSES, rules=WHOLE)
@@ -520,8 +520,8 @@ async def test_a_log_on_a_disk_is_whole_when_its_node_has_ended(
     monkeypatch.setattr(cell, "HOOK_S", 60.0)  # a busy disk may take longer than an agent's stop
     log = Ledger(Folder(tmp_path / "log"), LOG, witnesses=WITNESSES, rules=WHOLE)
     agents: dict[str, Agent] = {
-        "one": Witness(Folder(tmp_path / "one"), ONE, logs=[LOG_KEY]),
-        "two": Witness(Folder(tmp_path / "two"), TWO, logs=[LOG_KEY]),
+        "one": Witness(Folder(tmp_path / "one"), ONE, logs=[LOG_KEY], new=True),
+        "two": Witness(Folder(tmp_path / "two"), TWO, logs=[LOG_KEY], new=True),
     }
     async with (
         Node("memory://ledger-on-disk", name="w", agents=agents),

@@ -49,7 +49,7 @@ def test_a_log_keeps_each_acknowledged_record_once_and_goes_on(seed: int) -> Non
                 agent = (
                     ledger(witness=Key.of(WITNESS, COSIGNATURE))
                     if role == "ledger"
-                    else Witness(InBucket("witness"), WITNESS, logs=[Key.of(LOG)])
+                    else Witness(InBucket("witness"), WITNESS, logs=[Key.of(LOG)], new=True)
                 )
                 with suppress(AgentBusError):
                     await sim.node(name, agents={role: agent})
