@@ -178,8 +178,8 @@ def test_program_with_several_calls_continues_in_the_interrupted_call():
     assert weight == expected
 
 
-@pytest.mark.parametrize("joins_s", [0.1, 3.0])
-@pytest.mark.parametrize("crash_s", [4.1, 5.4, 6.3])
+@pytest.mark.parametrize("joins_s", [0.1, 5.2])
+@pytest.mark.parametrize("crash_s", [6.3, 7.6, 8.5])
 def test_stand_by_follows_several_calls(joins_s, crash_s):
     async def work(sim, node):
         first = asyncio.create_task(three_calls(toys(node, enough=1)))
@@ -221,7 +221,7 @@ def test_copy_that_starts_between_two_calls_does_not_stop_the_program(dies):
         federation = toys(node, enough=1)
         await numbers(federation, 3, step=100)
         copy = asyncio.create_task(three_calls(toys(await sim.node("other"), enough=1)))
-        await sim.sleep(2.0)
+        await sim.sleep(4.25)
         async with CoordinatorFailover(node, "toys") as post:
             record = await post.newest()
         assert (record.has_progress, record.finished, record.identity.call_count) == (True, False, 1)
