@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from itertools import compress
 from typing import Any
 
 from ..._lowlevel import full_name
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, ConfigurationError, TooFewReplies
+from ...errors import AgentBusError, ConfigurationError, NoResponders, TooFewReplies
 from .._data_schema import DataSchema, complete_schema, schema_difference
 from .._model import DUPLICATE_NAME
 from .._weight_layout import ModelLayout, order
@@ -141,6 +142,7 @@ class PeerDiscovery:
         self._warned: set[str] = set()
         self._ours: dict[tuple[str, int], bool] = {}  # by name and epoch
         self._there: set[tuple[str, int]] = set()
+        self._silent_s: dict[tuple[str, int], float] = {}  # since when membership has not listed each peer
         self._look_s = 0.0
         self.names: frozenset[str] = frozenset()
         self.seen: set[str] = set()
@@ -161,16 +163,20 @@ class PeerDiscovery:
             votes = [self._identities[name].data_schema for name in sorted(self._identities)]
             self._identity.schema.update(complete_schema(complete_schema(self._identity.schema, votes), [offered]))
 
-    async def look(self, number: int, ctx: Context) -> dict[str, int]:
+    async def look(self, number: int, transfer_s: float, ctx: Context) -> dict[str, int]:
         """Exchange introductions with unknown peers, and report that this learner has completed `number` rounds.
 
         Returns the number of completed rounds for each new peer of this run.
+
+        Args:
+            transfer_s: how long the shares of a round can delay other messages on a slow line.
         """
         if ctx.now() < self._look_s:
             return {}
         alive = [(peer.id.name, peer.id.epoch) for peer in ctx.peers.alive() if QUERY in peer.answers]
         self._look_s = ctx.now() + LOOK_EACH_S * len(alive)
         there = [peer for peer in alive if peer[0] != ctx.me]
+        there += await self._delayed(there, transfer_s, ctx)
         strangers = [peer for peer in there if peer not in self._ours]
         states = await asyncio.gather(*(self._ask(name, number, ctx) for name, _ in strangers))
         rounds: dict[str, int] = {}
@@ -197,6 +203,17 @@ class PeerDiscovery:
             self.seen |= self.names
             self.changed_s = ctx.now()
         return rounds
+
+    async def _delayed(
+        self, alive: Collection[tuple[str, int]], transfer_s: float, ctx: Context
+    ) -> list[tuple[str, int]]:
+        """Return the peers that membership has given up, but whose heartbeats may only be waiting behind shares."""
+        now, names = ctx.now(), dict(alive)
+        silent = sorted(peer for peer in self._there if self._ours.get(peer) and peer[0] not in names)
+        self._silent_s = {peer: self._silent_s.get(peer, now) for peer in silent}
+        recent = [peer for peer in silent if now + LOOK_S - self._silent_s[peer] < transfer_s]
+        connected = await asyncio.gather(*(_is_connected(name, ctx) for name, _ in recent))
+        return list(compress(recent, connected))
 
     async def gather(self, enough: int, ctx: Context) -> None:
         """Wait until `enough` learners, including this one, have joined and no more arrive, or until a peer trains.
@@ -281,3 +298,12 @@ class PeerDiscovery:
             return await ctx.request(query, LearnerState, to=name, timeout_s=ASK_S)
         except AgentBusError:  # it starts, or has just died
             return None
+
+
+async def _is_connected(name: str, ctx: Context) -> bool:
+    """Return whether the broker still has a subscription of this learner, however slow its replies are."""
+    try:
+        await ctx.request(LearnerStateQuery(), LearnerState, to=name, timeout_s=QUIET_S)
+    except AgentBusError as error:
+        return not isinstance(error, NoResponders)
+    return True

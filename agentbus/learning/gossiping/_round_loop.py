@@ -130,11 +130,16 @@ class RoundLoop:
         """Whether the training has finished or failed."""
         return self.final is not None or self.error is not None
 
+    @property
+    def _transfer_s(self) -> float:
+        """How long the shares of one round occupy a slow line."""
+        return len(self._near.all) * self._shared.like.nbytes / SLOW_BYTES_PER_S
+
     # -- messages from peers -------------------------------------------------------------------------------------------
 
     async def look_around(self, ctx: Context) -> None:
         """Update the list of peers and their progress."""
-        for name, number in (await self.meeting.look(self.number, ctx)).items():
+        for name, number in (await self.meeting.look(self.number, self._transfer_s, ctx)).items():
             self._near.hear(name, number, self.number + 1)
 
     def state(self, query: LearnerStateQuery, ctx: Context) -> LearnerState:
@@ -345,12 +350,11 @@ class RoundLoop:
         """Wait until each neighbour has trained for this round, has given up or is unreachable."""
         trained_s = ctx.now()
         poll_s = trained_s + max(LOOK_S, POLL_FRACTION * (trained_s - began_s))
-        transfer_s = len(self._near.all) * self._shared.like.nbytes / SLOW_BYTES_PER_S
         polled = False
         while not self.over:
             now = ctx.now()
             missing = self._near.missing(number, self.meeting.names)
-            awaited = self._peers.awaited(number, missing, now, transfer_s)
+            awaited = self._peers.awaited(number, missing, now, self._transfer_s)
             if not awaited:
                 return
             # If only late neighbours are missing, no share is about to arrive, so the first poll need not wait.

@@ -2,6 +2,7 @@
 
 import asyncio
 
+import numpy as np
 import pytest
 
 from agentbus.errors import AgentStopped
@@ -54,6 +55,27 @@ def test_slow_minority_counts_as_much_as_the_others(times_s, graph):
         peers = await fleet(sim, times_s, rounds=6, graph=graph)
         models = [place(await peer.finished()) for peer in peers]
         assert sum(models) / len(models) == pytest.approx((len(peers) - 1) / 2 * (1 - 0.9**6))
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("crashes", "counted"), [(False, [2, 2, 2]), (True, [2, 1, 1])])
+def test_peer_whose_heartbeats_wait_behind_a_large_model_is_awaited_while_it_is_connected(crashes, counted):
+    async def scenario(sim):
+        peers = [Gossip(Drawn(goal, takes_s=1.0), [np.zeros(120_000)], rounds=3) for goal in range(2)]
+        first, _ = await hosted(sim, peers)
+        found = []
+        async for done in first.progress():
+            found.append(len(done.counted))
+            if done.number == 1 and crashes:
+                sim.crash("n1")
+            elif done.number == 1:
+                sim.freeze("n1")
+                await sim.sleep(10)  # Membership gives the peer up after about six seconds.
+                sim.thaw("n1")
+        assert found == counted
+        assert sim.now() < (11 if crashes else 20)
 
     Simulation(seed=1).run(scenario)
 
