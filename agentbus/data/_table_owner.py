@@ -137,10 +137,9 @@ class TableOwner(BudgetOwner):
         """Take the name and the folder, and load the spent budget and the stored answers."""
         async with self._serving(self._table.summary, ctx) as all_records:
             records = [record for record in all_records if record["kind"] == "statistic"]
-            same = {_fingerprint(self._terms, one_row_per_line=True): self._fingerprint}
-            self._answers = {
-                (each["question"], each["millionths"], same.get(each["terms"], each["terms"])): each for each in records
-            }
+            marked = _fingerprint(self._terms, one_row_per_line=True)
+            current = [each for each in records if each["terms"] in (self._fingerprint, marked)]
+            self._answers = {(each["question"], each["millionths"], self._fingerprint): each for each in current}
             async with self._resumed_requests(ctx):
                 yield
 
