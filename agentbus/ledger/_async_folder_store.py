@@ -23,7 +23,8 @@ class Folder:
     discarded. The file system must support ``flock``.
 
     The files follow the C2SP specifications tlog-tiles, tlog-checkpoint and tlog-cosignature, so other transparency-log
-    tools can read them. The only addition is ``witnessed``, the newest checkpoint that has enough cosignatures.
+    tools can read them. The additions are ``witnessed``, the newest checkpoint that has enough cosignatures, and
+    ``running``, which a ledger removes when it stops cleanly.
 
     On Linux, other programs that write a lot to the same file system can delay a checkpoint.
 
