@@ -94,7 +94,9 @@ class TwinWitnesses(Agent):
     """Two witnesses with the key of d. Each clerk reaches another one, so d cosigns both histories."""
 
     def __init__(self) -> None:
-        self._twins = {f"clerk{n}": Witness(InBucket(f"d{n}"), SIGNERS["d"], logs=[Key.of(LOG)]) for n in (0, 1)}
+        self._twins = {
+            f"clerk{n}": Witness(InBucket(f"d{n}"), SIGNERS["d"], logs=[Key.of(LOG)], new=True) for n in (0, 1)
+        }
 
     @on_start
     async def begin(self, ctx: Context) -> None:
@@ -148,7 +150,7 @@ def histories_of_twins(seed: int) -> list[list[tuple[int, int]]]:
 
     async def scenario(sim: Simulation) -> None:
         for name in "abc":
-            await sim.node(name, agents={name: Witness(InBucket(name), SIGNERS[name], logs=[charter.log])})
+            await sim.node(name, agents={name: Witness(InBucket(name), SIGNERS[name], logs=[charter.log], new=True)})
         await sim.node("d", agents={"d": TwinWitnesses()})
         nodes: list[Node] = []
         for side, voter in enumerate(voters):
@@ -180,7 +182,9 @@ def verification_ms() -> tuple[float, float]:
     charter = charter_of(100, 100)
 
     async def scenario(sim: Simulation) -> bytes:
-        witnesses = {name: Witness(InBucket(name), signer, logs=[charter.log]) for name, signer in SIGNERS.items()}
+        witnesses = {
+            name: Witness(InBucket(name), signer, logs=[charter.log], new=True) for name, signer in SIGNERS.items()
+        }
         voters = {f"m{number}": Agreeing(charter, key) for number, key in enumerate(KEYS)}
         node = await sim.node("all", agents={**witnesses, "clerk": Clerk(charter, InBucket("log"), LOG), **voters})
         return bytes(await propose(node, charter, Choice(value=1), key=KEYS[0]))

@@ -47,7 +47,7 @@ Books = list[tuple[int, list[str]]]
 
 def witnesses(folder: Path | None = None) -> dict[str, Witness]:
     return {
-        name: Witness(Folder(folder / name) if folder else InBucket(name), signer, logs=[CHARTER.log])
+        name: Witness(Folder(folder / name) if folder else InBucket(name), signer, logs=[CHARTER.log], new=True)
         for name, signer in SIGNERS.items()
     }
 

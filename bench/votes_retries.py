@@ -104,7 +104,10 @@ async def measure(proposals: int, *, with_ids: bool) -> bool:
     """Run one trial and print its result. Return whether each proposal was enacted exactly once, in one order."""
     trial, voters = Trial(proposals, with_ids=with_ids), [Agreeing(CHARTER, key) for key in KEYS[:3]]
     with tempfile.TemporaryDirectory() as folder:
-        agents = {name: Witness(Folder(Path(folder, name)), key, logs=[CHARTER.log]) for name, key in SIGNERS.items()}
+        agents = {
+            name: Witness(Folder(Path(folder, name)), key, logs=[CHARTER.log], new=True)
+            for name, key in SIGNERS.items()
+        }
         members = {f"m{number}": voter for number, voter in enumerate(voters)}
         async with Cluster(1) as cluster, PatientNode(cluster.url, agents={**agents, **members}) as hall:
             link = Uplink(free_ports(1)[0], urlsplit(cluster.url).port or 0)

@@ -47,6 +47,14 @@ BROKEN_PROGRAMS = [
         "+ book the hotel",
         "`patience_s=0`",
     ),
+    *(
+        Break(where, "would cosign any history", "Pass `new=True` for the first start of a witness")
+        for where in (
+            "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/audit-log.md]",
+            "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/voting.md]",
+            "tests/examples/test_districts",
+        )
+    ),
     Break("tests/examples/test_energy", "cannot import name 'encoding_of'", AS_TEXT),
     Break(
         "tests/docs/test_nats_permissions.py::test_a_buyer_with_the_released_permissions",

@@ -67,7 +67,7 @@ class Member(Voter):
 
 
 def witnesses(store=InBucket):
-    return {name: Witness(store(name), signer, logs=[Key.of(LOG)]) for name, signer in SIGNERS.items()}
+    return {name: Witness(store(name), signer, logs=[Key.of(LOG)], new=True) for name, signer in SIGNERS.items()}
 
 
 def clerk(charter=CHARTER):
