@@ -68,8 +68,8 @@ def asker_names(given: object) -> tuple[str, ...]:
 
 
 def check_asker(askers: tuple[str, ...], sender: str, owner: str) -> None:
-    """Raise `Refused` unless the sender may ask. If no askers are named, everybody may ask."""
-    if askers and sender not in askers:
+    """Raise `Refused` unless the sender may ask."""
+    if sender not in askers:
         raise Refused(f"{sender!r} is not among the askers of {owner}. Use a name that this owner has allowed")
 
 
@@ -138,8 +138,8 @@ class Terms:
     category that is a whole number may be written with decimals or thousands separators.
 
     Args:
-        person: The column that identifies a person. Ids are compared as text, except that `17.0` equals `17`. A warning
-            names the lines of ids that differ only in formatting, such as `001` and `1`. The id `1.000` equals `1` only
+        person: The column that identifies a person. Ids are compared as text, except that `17.0` equals `17`. A table
+            is refused if ids differ only in formatting, such as `001` and `1`. The id `1.000` equals `1` only
             if `decimal` is ``"."``, and `1,000` only if it is ``","``. Give a column without a name by its position,
             such as ``"1"`` for the first column that R and pandas write. That column often has only row numbers, which
             do not protect a person with several rows. This argument is required without `row_is_person`.
@@ -149,10 +149,9 @@ class Terms:
         columns: Maps each column that questions may use to a list of categories, or to bounds such as
             ``{"from": 0, "to": 100}``. For decimals, add a resolution such as ``"step": 0.1``. In TOML, quote names
             with a dot or a space.
-        askers: The agents or nodes that may ask. By default, the whole realm may ask for statistics.
+        askers: The agents or nodes that may ask. This argument is required, because each of them can spend the budget.
         approvers: The public keys of the people who approve programs and their outputs. By default, programs are
-            refused. Only `askers` may send programs. The owner handles these approvals itself, and needs no `Approvals`
-            agent.
+            refused. The owner handles these approvals itself, and needs no `Approvals` agent.
         decimal: The decimal mark, ``"."`` or ``","``. By default, `1,5` and `1.5` are accepted, but the ambiguous
             `1,234` is refused.
         edition: Increase this number to give earlier questions fresh answers, which are charged again.
@@ -162,7 +161,7 @@ class Terms:
         encoding: The file's encoding, such as ``"cp1250"`` or ``"utf-16"``. The default is UTF-8. A file that is
             not valid in its encoding is refused.
         header: The header's first line, counted from 1. The default is the first of the first 50 lines that names all
-            required columns. A second such line causes a warning.
+            required columns. If there is a second such line, you must set `header`.
         missing: The cells that stand for a missing value, such as ``["-99", "unknown"]``. Unless they are categories,
             the empty cell, `NULL`, `NA`, `N/A`, `#N/A`, `NaN`, `None`, `nil`, `\N`, `<NA>`, `(null)`, `[null]`,
             `<null>`, `-` and `--` count too. If such a word is a real id in the column `person`, pass an empty list, or
@@ -170,8 +169,8 @@ class Terms:
             applies to all of `columns`, but not to `person`. If `99` is missing in one column and real in another,
             clear those cells instead of listing it.
         one_row_per_line: Refuse line breaks in cells below the header, so that no row can change how others are read.
-            By default, they cause a warning. The privacy guarantee holds for arbitrary cells only with this setting, so
-            remove any line breaks or their column.
+            With False, a stray quotation mark can hide many rows, and the privacy guarantee does not hold for
+            arbitrary cells. Prefer to remove the line breaks or their column.
 
     Raises:
         ConfigurationError: A setting is invalid.
@@ -192,7 +191,7 @@ class Terms:
         encoding: str | None = None,
         header: int | None = None,
         missing: Iterable[str] | None = None,
-        one_row_per_line: bool = False,
+        one_row_per_line: bool = True,
     ) -> None:
         self.person, self.row_is_person = _person_column(person, row_is_person), row_is_person
         if decimal not in ("", ".", ","):
@@ -218,10 +217,13 @@ class Terms:
         self.columns = _columns(columns)
         if row_is_person and not self.columns and header is None:
             raise ConfigurationError("the terms name no column by which to find the header. Add one, or set `header`")
-        self.askers = () if askers is None else asker_names(askers)
+        if askers is None:
+            raise ConfigurationError(
+                "the terms name no askers, so anybody could spend the privacy budget. Add a line such as "
+                'askers = ["institute"]'
+            )
+        self.askers = asker_names(askers)
         self.approvers = _strings("approvers", approvers) if approvers else ()
-        if self.approvers and not self.askers:
-            raise ConfigurationError('only askers may send programs, but there are none. Add askers = ["NAME"]')
 
     @classmethod
     def load(cls, path: str | os.PathLike[str]) -> Self:

@@ -37,7 +37,6 @@ from ._weight_layout import ModelLayout, check_finite
 from ._weight_serialization import Array, Weights, arrays
 from .privacy._gaussian_noise import Noise
 from .privacy._privacy_requirements import Privacy, PrivacyPolicy
-from .privacy._resolution import ResolutionWarning, rounded_in_sum
 from .standby import CoordinatorFailover
 
 ROUNDS = 5
@@ -96,10 +95,9 @@ class Federation:
     * If the broker is restarted, the round waits for it. The next round waits up to 5 s for learners to reconnect.
     * A new learner takes part from the next round on, even with `masks`.
 
-    The first round starts with the learners that reply within a quarter of a second. If `Membership` lists more
-    learners, the round waits about a second longer. A learner whose round-trip time exceeds 1 s is not discovered. With
-    a robust rule, or with `grace_s` at least as long as `deadline_s`, the coordinator first spends three seconds on
-    discovery, and that limit is 2.5 s.
+    Unless you pass a short `grace_s`, the coordinator spends 2.5 s on discovery before the first round. It waits up to
+    7.5 s for a learner that `Membership` lists or that an earlier call has found. Discovery continues during the run,
+    and finds learners with a round-trip time of up to 40 s.
 
     Learners that share a name are left out with a warning, and so are learners with unexpected columns or classes. The
     expected columns and classes come from the initial model. If the model lacks them, the coordinator uses the most
@@ -119,10 +117,8 @@ class Federation:
     optimizer's state. If no learner has them, the run starts again. In a simulation, the weights and that state are
     limited to 1 MB.
 
-    Secure aggregation rounds all values to about 1e-8 of the largest change in the round, and more coarsely with over
-    ten learners. A learner logs a warning if its values are rounded to zero. That check ignores an array in which under
-    1% of the values are too small, and can miss values below 1e-6. The coordinator sees only the sum, and warns only if
-    a change exceeds a million.
+    Secure aggregation computes each weight to the precision of its type, and a weight below 1e-6 as exactly as 1e-6. If
+    the changes in a round differ too much in size for that, `rounds` raises `ConfigurationError`.
 
     A learner that is left out five times in a row through its own fault (not `"late"` or `"died"`) causes a
     ``left-out`` `Fault` on the coordinator's node, where a `Detection` agent accuses it. A warning names each learner
@@ -133,11 +129,11 @@ class Federation:
             integers, floats up to `float64`, or complex numbers. Convert other types, such as `bfloat16`.
         name: the learners' `Learner.federation`.
         enough: how many updates a round needs. At least this many learners are drawn, and a round with fewer intact
-            updates, including those that the rule excludes, is repeated. With None, a round waits for all online
-            learners. With `noise`, it only sets how many must be online.
+            updates, including those that the rule excludes, is repeated. With `noise`, it only sets how many must be
+            online.
         sample: the fraction of the learners that is drawn at random for each round.
-        grace_s: how long a round waits after `enough` learners have answered. By default, it waits 1 s. Under a robust
-            rule, it waits for all online learners until the deadline, because an attacker can always answer first.
+        grace_s: ends a round this many seconds after `enough` learners have answered, which omits the data of slower
+            learners. By default, a round waits for all online learners until its deadline.
         deadline_s: the time limit for a round's training, and again for the evaluation and each step of `masks`.
         rule: `mean` (the default), `median`, `trimmed_mean`, `multi_krum` or `clipped`. Only the last four count as
             robust rules. Unless `privacy` is set, the updates of learners that share an identity are first averaged, so
@@ -179,7 +175,7 @@ class Federation:
         weights = [each.copy() for each in arrays(start, "start")]
         check_finite(start)
         robust = is_robust(rule)
-        waits_for_all = robust and grace_s is None
+        waits_for_all = grace_s is None
         grace_s = GRACE_S if grace_s is None else grace_s
         _check(enough, sample, grace_s, deadline_s)
         if isinstance(rule, Noise) and privacy is None:
@@ -211,10 +207,10 @@ class Federation:
         self._saved_run = 0
         self._reports = ExclusionReporter(self.name)
         self._missing = MissingLearners(self._warn)
-        self._resolution = ResolutionWarning()
         self._post = CoordinatorFailover(node, self.name)
         self._ids = 0
-        self._changes = WeightChanges(self._warn)
+        self._known: set[str] = set()  # the learners of the last search, which that search keeps up to date
+        self._changes = WeightChanges()
 
     @property
     def weights(self) -> list[Array]:
@@ -222,6 +218,7 @@ class Federation:
 
         Between rounds, you may change an array or replace it with one of the same shape. Learners train from the
         result, which is saved when the next round ends. Each round creates new arrays, so read this attribute again.
+        If the list no longer fits the model, `rounds` and `evaluate` raise `ConfigurationError`.
         """
         return self._changes.hand_out(self._training.model)
 
@@ -274,7 +271,8 @@ class Federation:
         Raises:
             TooFewReplies: within `deadline_s`, no learners or fewer than `enough` were online or delivered a usable
                 update.
-            ConfigurationError: an argument is invalid, or the saved run differs from this program.
+            ConfigurationError: an argument is invalid, the saved run differs from this program, or secure aggregation
+                cannot compute an exact result.
             Busy: `restart` is set, and another coordinator is at work.
         """
         if isinstance(count, bool) or not isinstance(count, int) or count < 0:  # pyright: ignore[reportUnnecessaryIsInstance]
@@ -284,7 +282,7 @@ class Federation:
         training = self._training
         stage = training.next_stage(text, count)
         post = self._post = self._post.again()
-        async with post, LearnerDiscovery(self._node, self.name, thorough=self._settings.thorough) as roster:
+        async with post, self._discovery() as roster:
             if self._restart:
                 await self._give_up(post)
             log = self._node.log.bind(federation=self.name)
@@ -327,7 +325,7 @@ class Federation:
         """
         text = from_plan(plan) if plan else self._plan
         self._take_changes()
-        async with LearnerDiscovery(self._node, self.name, thorough=self._settings.thorough) as roster:
+        async with self._discovery() as roster:
             with self._connected(roster, text, self._training.model.identity, self._saved_run) as learners:
                 await learners.introduce(self._training.model)
                 found = await self._evaluate(learners)
@@ -337,6 +335,11 @@ class Federation:
                 "evaluate(self, weights, plan) that returns metrics."
             )
         return found
+
+    def _discovery(self) -> LearnerDiscovery:
+        roster = LearnerDiscovery(self._node, self.name, thorough=self._settings.thorough, known=self._known)
+        self._known = roster.names
+        return roster
 
     def _warn(self, text: str, **fields: object) -> None:
         self._node.log.warning(text, federation=self.name, **fields)
@@ -418,7 +421,6 @@ class Federation:
             await checkpoints.count(replace(account, learners=divisor or len(learners.there)).plus(release))
         self._missing.trained(found.outcomes, found.reports)
         self._missing.refused(found.outcomes, found.details)
-        self._check_resolution(training.model, found)
         training.advance(stage, self._stepped(training.model, found, learners.schema), ended=False)
         learners.load(training.model)
         evaluated = await self._evaluate(learners)
@@ -426,12 +428,6 @@ class Federation:
             with suppress(AgentBusError):  # The broker is unreachable. The learner stays left out.
                 await self._node.publish(report, topic=self._node.name)
         return found.done(number, evaluated)
-
-    def _check_resolution(self, model: GlobalModel, found: RoundResult) -> None:
-        if self._settings.policy.scheme is not None and self._noise is None and found.vector is not None:
-            at = model.layout.vector(model.weights)
-            rounded = rounded_in_sum(model.layout, at, found.vector - at)
-            self._resolution.report(model.identity.training, model.layout, rounded, self._warn)
 
     def _stepped(self, model: GlobalModel, found: RoundResult, schema: DataSchema) -> GlobalModel:
         """Return the model after a round."""
