@@ -3,6 +3,8 @@
 Payments run in a background task, so calls continue while the ledger commits. Only one payment is under way at a time.
 A payment whose outcome is unknown is repeated unchanged before any other.
 
+On an escrow ledger, a `TabHold` backs the bill, and a second task confirms the bill as it grows.
+
 With `ChannelPayments`, signing a total pays nothing yet. The total is sent until the seller acknowledges it, or until
 the chain shows that the seller has collected it. The request to release the rest is repeated in the same way.
 """
@@ -17,15 +19,15 @@ from typing import Protocol
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._retry import retry
-from .._concurrency._tasks import spawn
+from .._concurrency._tasks import cancel_and_wait, spawn
 from .._lowlevel import Speaker
-from ..errors import AgentBusError, EscrowRefused, NoResponders, Refused, SchemaMismatch, UnknownTab
-from ..market._model import Reason
+from ..errors import AgentBusError, NoResponders, Refused, SchemaMismatch, UnknownTab
 from ._codec import ConfirmTab, TabConfirmed, TabUpdate
 from ._job_journal import JobJournal
 from ._model import MAX_AMOUNT, Payment, TabTerms
-from ._payments import ChannelPayments, Payments, spendable
+from ._payments import ChannelPayments, Payments, has_hold
 from ._refusals import refused
+from ._tab_hold import TabHold
 
 # pyright: reportPrivateUsage=false
 
@@ -55,6 +57,9 @@ class BuyerTab:
 
     Attributes:
         total: The price of all parts that were counted.
+        reserved: The least price of the calls that wait for their first part.
+        hold: The money that backs the bill, if the payment method uses a hold.
+        unread: The price of a part that cannot be counted until the hold is extended, or 0.
         arrived: The share of `total` that is for calls that have ended.
         calls: The number of calls that were started.
         reading: The calls that have not ended, by number.
@@ -77,6 +82,9 @@ class BuyerTab:
     ) -> None:
         self.terms = terms
         self.total = self.arrived = self.calls = 0
+        self.reserved = 0
+        self.unread = 0
+        self.hold: TabHold | None = None
         self.reading: dict[int, OpenCall] = {}
         self.payment = Payment()
         self.failure: Exception | None = None
@@ -92,29 +100,53 @@ class BuyerTab:
         self._stopped = False
         self._journal = journal
         self._interrupted = 0  # the total of a payment that an earlier process has started
+        self._credit = credit
+        self._is_resumed = False  # whether the hold of an earlier process must still be read
+        self._confirming: asyncio.Task[None] | None = None
+
+    def opened(self, terms: TabTerms) -> None:
+        """Take the final terms, which name the payer."""
+        self.terms = terms
+        if has_hold(self._payments):
+            self.hold = TabHold(self._speaker, terms, self._credit, lambda: self.total + self.reserved)
 
     def resume(self, confirmed: Payment, paying: int, total: int) -> None:
         """Take over the bill of an earlier process, and end all its calls."""
         self.payment = self._sent = confirmed
         self._interrupted, self.total, self.calls = paying, total, MAX_AMOUNT
+        self.opened(self.terms)
+        self._is_resumed = True
 
     @property
     def settled(self) -> bool:
         """Whether a later process could neither pay nor release anything on this tab."""
         if self._channel is None:
-            return not self.unconfirmed
+            return not (self.unconfirmed or (self.hold and (self._is_resumed or self.hold.needs_release)))
         return self.closed or (isinstance(self.failure, Refused) and self.failure.reason == "settled")
 
     @property
     def unconfirmed(self) -> int:
         """The part of the bill that is not known to be paid."""
-        return (self._sent.total if self._stopped else self.total) - self.payment.total
+        return max(0, (self._sent.total if self._stopped else self.total) - self.payment.total)
 
     def add(self, cost: int) -> None:
         """Count a part, and start a payment if half of the credit is owed."""
         self.total += cost
         if self.total - self._paying >= self._half and self.task is None:
             self.pay()
+        if self.hold is not None and self.total >= self.hold.confirm_at and self._confirming is None:
+            self._confirming = spawn(self._confirm_bill(self.hold), f"confirm the bill of {self.terms.seller}")
+
+    async def _confirm_bill(self, hold: TabHold) -> None:
+        try:
+            with suppress(AgentBusError):  # The journal raises its error again at the next record.
+                while (total := self.total) >= hold.confirm_at and not self._stopped:
+                    if self._journal is not None:
+                        await self._journal.flush()
+                    hold.confirm(total)
+                    await self.report()
+        finally:
+            self._confirming = None
 
     def pay(self) -> None:
         """Start to pay all that is owed, and to send an update."""
@@ -134,12 +166,18 @@ class BuyerTab:
         if self.refused and self.failure is not None:
             raise self.failure
 
-    async def balance(self) -> float:
-        """Read how much more the buyer can pay, which may be infinite."""
-        return await spendable(self._payments, self._speaker, self.terms)
+    async def cancel_tasks(self) -> None:
+        await cancel_and_wait(self.task, self._confirming)
 
     async def _pay(self) -> None:
         try:
+            if self._is_resumed and self.hold is not None and not await self._repeat(self.hold.resume):
+                self.hold = None  # Nothing was bought on this tab, or it was paid with transfers.
+            self._is_resumed = False
+            if self.unread and self.hold is not None and not self.ended:
+                cost, self.unread = self.unread, 0
+                with suppress(AgentBusError):  # The reader gets the error when it reaches that part.
+                    await self.hold.extend(cost, self.terms.limit - self.total)
             if not self._due() and not self.closed:
                 await self.report()  # a demand may mean that the last update was lost
                 if self._channel is not None and not self.ended:
@@ -160,25 +198,20 @@ class BuyerTab:
         return not self._stopped and (wanted > paid or self.total - paid >= self._half)
 
     def _finished(self) -> bool:
-        return self._channel is not None and self.ended and not self.closed and not self.reading
+        is_locked = self.hold.needs_release if self.hold is not None else self._channel is not None
+        return is_locked and self.ended and not self.closed and not self.reading
 
     async def _pay_debt(self) -> None:
-        """Pay the whole debt. If the money was spent elsewhere meanwhile, pay what is left, and raise the refusal."""
         total = self._interrupted if self._interrupted > self._sent.total else self.total
-        try:
-            await self._transfer(total)
-        except EscrowRefused as error:
-            if error.reason == Reason.OVERDRAFT:
-                balance = await self._repeat(self.balance)
-                if 0 < balance < total - self._sent.total:
-                    await self._transfer(self._sent.total + int(balance))
-            raise
-
-    async def _transfer(self, total: int) -> None:
         self._paying = total
         if self._journal is not None:
             await self._journal.paying(self.terms.id, self._sent, total)
-        self._sent = await self._repeat(partial(self._payments.pay, self._speaker, self.terms, self._sent, total))
+        if self.hold is not None:
+            is_last = self.ended and not self.reading and total == self.total
+            paid = await self._repeat(partial(self.hold.pay, total, release=is_last))
+            self._sent = Payment(self._sent.number + 1, max(paid, total))
+        else:
+            self._sent = await self._repeat(partial(self._payments.pay, self._speaker, self.terms, self._sent, total))
         if self._channel is None:
             self.payment = self._sent
         await self.report()  # It reaches all processes of the seller, and also a process that is stopping.
@@ -190,6 +223,9 @@ class BuyerTab:
     async def _release(self) -> None:
         if self._channel is not None:
             await self._repeat(partial(self._confirm, self._channel, closed=True))
+        elif self.hold is not None:
+            paid = await self._repeat(partial(self.hold.pay, self._sent.total, release=True))
+            self.payment = self._sent = Payment(self._sent.number + 1, paid)
         self.closed = True
         await self.report(closed=True)
 
@@ -239,4 +275,6 @@ class BuyerTab:
             proof=self._sent.proof,
             closed=closed,
             payer=payer,
+            confirmed=self.hold.confirmed if self.hold else 0,
+            confirmation=self.hold.proof if self.hold else b"",
         )

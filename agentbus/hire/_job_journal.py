@@ -162,6 +162,12 @@ class JobJournal:
         self._append(
             "paying", tab, number=previous.number, paid=previous.total, proof=previous.proof.hex(), total=total
         )
+        await self.flush()
+
+    async def flush(self) -> None:
+        """Write all records to the disk. The buyer then may pay for the results, or confirm their price."""
+        if self._failure is not None:
+            raise self._failure
         with _file_errors(self.path):
             await asyncio.to_thread(sync_path, self.path)
             if not self._folder_synced:

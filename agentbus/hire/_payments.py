@@ -13,7 +13,7 @@ from .._support._subjects import check_name, node_of
 from ..agents._handler_context import Context
 from ..errors import ConfigurationError, EscrowRefused
 from ..market._model import Reason
-from ..market.escrow import EscrowClient, Transfer
+from ..market.escrow import Collect, EscrowClient, Transfer
 from ._model import Listing, Payee, Payment, TabTerms
 
 
@@ -119,7 +119,9 @@ class ChannelPayments(Payments, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class EscrowPayments:
-    """Pays for a tab with a numbered series of transfers on an escrow ledger. See `agentbus.market.EscrowLedger`.
+    """Pays for a tab on an escrow ledger, from a hold that backs the tab. See `agentbus.market.EscrowLedger`.
+
+    A subclass with its own `pay` decides where the money comes from, so its tabs have no hold.
 
     Args:
         account: The buyer's or seller's account, by default the one named after the agent or node.
@@ -166,18 +168,20 @@ class EscrowPayments:
         return inf
 
     async def pay(self, speaker: Speaker, tab: TabTerms, previous: Payment, total: int) -> Payment:
-        """See `Payments.pay`."""
+        """See `Payments.pay`. It pays a tab that has no hold, with one transfer."""
         number, escrow = previous.number + 1, EscrowClient(speaker, self.ledger)
-        await escrow.transfer(_transaction(tab, number), tab.payer, tab.payee.account, total - previous.total)
+        await escrow.transfer(transaction_id(tab, number), tab.payer, tab.payee.account, total - previous.total)
         return Payment(number, total)
 
     async def verify(self, ctx: Context, tab: TabTerms, counted: Payment, reported: Payment) -> Payment:
         """See `Payments.verify`.
 
-        It reads the ledger's receipts, and so finds unreported payments too.
+        It reads the ledger, and so finds unreported payments too.
         """
         escrow = EscrowClient(ctx, self.ledger)
-        while (receipt := await escrow.receipt(_transaction(tab, counted.number + 1))) is not None:
+        if (held := await escrow.held(hold_name(tab))) is not None and held.payee == tab.payee.account:
+            return Payment(reported.number, max(held.paid, counted.total))
+        while (receipt := await escrow.receipt(transaction_id(tab, counted.number + 1))) is not None:
             sent, amount = receipt.command, 0
             if isinstance(sent, Transfer) and (receipt.by, sent.payer) == (tab.buyer, tab.payer):
                 amount = sent.amount if sent.payee == tab.payee.account else 0
@@ -188,7 +192,7 @@ class EscrowPayments:
 
     async def close(self, ctx: Context, tab: TabTerms, counted: Payment) -> None:
         """See `Payments.close`."""
-        # The money is already in the seller's account.
+        # The seller collects the hold with `collect`, which it repeats after a failure.
 
     async def _check_payee(self, speaker: Speaker, name: str, seller: str, node: str) -> None:
         account = await EscrowClient(speaker, self.ledger).account(name)
@@ -206,13 +210,18 @@ class EscrowPayments:
             )
 
 
-async def spendable(payments: Payments, speaker: Speaker, tab: TabTerms) -> float:
-    """Return the balance from which a tab is paid, or infinity if no balance is known to limit the payments."""
-    # A subclass with its own `pay` may get the money from elsewhere, or make a deposit first.
-    if not isinstance(payments, EscrowPayments) or type(payments).pay is not EscrowPayments.pay:
-        return inf
-    account = await EscrowClient(speaker, payments.ledger).account(tab.payer)
-    return inf if account is None or account.issuer else account.balance
+def has_hold(payments: Payments) -> bool:
+    """Return whether a buyer backs its tabs with holds."""
+    return isinstance(payments, EscrowPayments) and type(payments).pay is EscrowPayments.pay
+
+
+async def collect(ctx: Context, tab: TabTerms, total: int, proof: bytes, *, release: bool) -> None:
+    """As the seller, take a confirmed total from a tab's hold, if there is one."""
+    escrow = EscrowClient(ctx, tab.payee.ledger)
+    held = await escrow.held(hold_name(tab))
+    if held is not None and held.balance and (release or total > held.paid):
+        command = Collect(hold=held.id, total=total, proof=proof, release=release)
+        await escrow.do(transaction_id(tab, f"collect.{total}.{release}"), command)
 
 
 def method_name(payments: Payments | None) -> str:
@@ -225,6 +234,10 @@ def method_name(payments: Payments | None) -> str:
     return type(payments).__name__
 
 
-def _transaction(tab: TabTerms, number: int) -> str:
-    """Return the id of a transfer. All agents can read the ledger, so one id must not reveal the next."""
-    return f"tab-{hmac.digest(tab.secret, f'{tab.id}.{number}'.encode(), 'sha256')[:16].hex()}"
+def hold_name(tab: TabTerms) -> str:
+    return transaction_id(tab, "hold")
+
+
+def transaction_id(tab: TabTerms, step: int | str) -> str:
+    """Return the id of a tab's transaction. All agents can read the ledger, so one id must not reveal the next."""
+    return f"tab-{hmac.digest(tab.secret, f'{tab.id}.{step}'.encode(), 'sha256')[:16].hex()}"

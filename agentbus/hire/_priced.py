@@ -51,8 +51,6 @@ def priced[T](*, call: int = 0, part: int = 0, byte: int = 0, credit: int = 20_0
     seller charges only for the parts that the buyer reports as received, so a liar gets up to `credit` for free in each
     call. Limit that loss with ``@rpc(..., rate=...)``.
 
-    A killed buyer can open a new tab at once, but its old debt still counts.
-
     Args:
         call: The price per call, charged with the reply's first part.
         part: The price per part (chunk). A reply that is not streamed is one part.

@@ -5,6 +5,9 @@ calls it has left and what arrived in them. The seller then drops the difference
 
 Invariant: a part is charged only if the buyer's debt, over all its tabs, then stays within the behavior's credit.
 
+On an escrow ledger, the updates also confirm totals. The seller collects such a total from the tab's hold only if the
+buyer does not pay, because each transaction takes room in the ledger.
+
 With `ChannelPayments`, a debt can be paid only while its tab is open. A seller that stops therefore first asks its
 buyers to pay, and leaves the tabs that are still unpaid to its next start.
 """
@@ -27,7 +30,7 @@ from ..agents._handler_context import Context
 from ..errors import AgentBusError, Busy, UnknownTab, error_text
 from ._codec import OpenTab, PaymentDue, TabOpened, TabUpdate
 from ._model import Payee, Payment, TabTerms, Tariff
-from ._payments import ChannelPayments, Payments
+from ._payments import ChannelPayments, EscrowPayments, Payments, collect
 from ._refusals import refused
 
 # pyright: reportPrivateUsage=false
@@ -87,6 +90,7 @@ class SellerTab:
         update: The buyer's latest update.
         running: The number of calls whose handler is running.
         recorded: Whether `ChannelPayments` has stored the tab.
+        uncollected: Whether the tab is closed, but its hold must still be collected and released.
         lock: Orders the calls of `Payments`.
     """
 
@@ -102,6 +106,7 @@ class SellerTab:
     running: int = 0
     closed: bool = False
     recorded: bool = False
+    uncollected: bool = False
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def reduce(self, amount: int) -> None:
@@ -234,6 +239,7 @@ class Seller:
                 await self._demand(debtor.name, urgent=waited_s >= URGENT_S)
                 if waited_s >= POLL_S:
                     for tab in [tab for tab in debtor.tabs.values() if tab.debt]:
+                        await self._collect(tab)
                         await self._verify(tab)
                 await wait_for_event(changed, backoff_s(step, 0.02, POLL_S))
                 step += 1
@@ -261,6 +267,7 @@ class Seller:
                 await self._accept(tab, update.payer)
         if update.closed:
             await self._close(tab)
+            await self._collect(tab)
             self._lapse(tab.debtor)
 
     async def confirm(self, buyer: str, update: TabUpdate) -> bool:
@@ -313,9 +320,27 @@ class Seller:
             tab.reduce(latest.total - tab.counted.total)
             tab.counted = latest
 
+    async def _collect(self, tab: SellerTab) -> None:
+        """Take the confirmed total from the tab's hold, and release the rest if the tab is closed."""
+        update, release = tab.update, tab.uncollected
+        if not release and update.confirmed <= tab.counted.total:
+            return
+        try:
+            await collect(self._ctx, tab.terms, update.confirmed, update.confirmation, release=release)
+        except AgentBusError as error:
+            self._ctx.log.error("could not collect a tab's hold", buyer=tab.terms.buyer, error=error_text(error))
+            if error.retryable:
+                return
+        if release:
+            tab.uncollected = False
+            if tab.debt:
+                await self._verify(tab)
+
     async def _close(self, tab: SellerTab) -> None:
         async with tab.lock:
             closed, tab.closed = tab.closed, True
+            if not closed and isinstance(self._payments, EscrowPayments):
+                tab.uncollected = True
             if closed or (tab.expires_s is None and not tab.recorded):
                 return
             try:
@@ -328,6 +353,8 @@ class Seller:
     def _lapse(self, debtor: Debtor) -> None:
         """Forget old debts, and the closed tabs on which nothing is owed."""
         for tab in list(debtor.tabs.values()):
+            if tab.uncollected:
+                continue
             if tab.debt and self.now() >= tab.active_s + LAPSE_S:
                 self._ctx.log.warning("forgot an unpaid debt", buyer=debtor.name, ticks=tab.debt)
                 tab.reduce(tab.debt)
@@ -353,10 +380,15 @@ class Seller:
                 elif left_s <= LAST_CALL_S and tab.debt:
                     await self._demand(debtor.name, urgent=False)
         await asyncio.gather(*map(self._close, ended))
+        await self._collect_closed()
         for debtor in list(self._debtors.values()):
             self._lapse(debtor)
             if not debtor.tabs:
                 del self._debtors[debtor.name]
+
+    async def _collect_closed(self) -> None:
+        tabs = [tab for debtor in self._debtors.values() for tab in debtor.tabs.values() if tab.uncollected]
+        await asyncio.gather(*map(self._collect, tabs))
 
     async def recover(self) -> None:
         if (recover := getattr(self._payments, "recover", None)) is not None:
@@ -371,10 +403,13 @@ class Seller:
     async def stop(self) -> None:
         tabs = [tab for debtor in self._debtors.values() for tab in debtor.tabs.values()]
         if self.channel is None:
-            # A transfer on the ledger needs no running seller, so the stop does not wait for it.
+            # A payment on the ledger needs no running seller, so the stop does not wait for it.
             for buyer in sorted({tab.terms.buyer for tab in tabs if tab.debt}):
                 await self._demand(buyer, urgent=False)
             await asyncio.gather(*map(self._close, tabs))
+            with suppress(TimeoutError):  # The ledger may be stopping too.
+                async with asyncio.timeout(STOP_WAIT_S):
+                    await self._collect_closed()
             return
         tabs = [tab for tab in tabs if tab.recorded and not tab.closed]
         if any(tab.debt for tab in tabs):
@@ -405,4 +440,4 @@ class Seller:
 
 def _progress(update: TabUpdate) -> tuple[int, ...]:
     """Return a value that never falls from one update of a tab to the next."""
-    return update.closed, update.calls, -len(update.open), update.arrived, update.payment
+    return update.closed, update.calls, -len(update.open), update.arrived, update.payment, update.confirmed

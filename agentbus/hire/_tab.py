@@ -12,7 +12,6 @@ from typing import Any, Self, overload
 
 from google.protobuf.message import DecodeError, Message
 
-from .._concurrency._tasks import cancel_and_wait
 from .._lowlevel import (
     AnswerControl,
     Speaker,
@@ -35,6 +34,7 @@ from ..errors import (
     Closed,
     ConfigurationError,
     DeadlineExceeded,
+    EscrowRefused,
     Refused,
     SchemaMismatch,
     UnknownTab,
@@ -42,7 +42,6 @@ from ..errors import (
 from ..transports._interface import Subscription
 from ._buyer import BuyerTab
 from ._codec import OpenTab, PaymentDue, TabOpened, write_price, write_tag
-from ._funds import Funds
 from ._job_journal import JobJournal
 from ._model import Listing, Payee, TabTerms, check_amount
 from ._open_tabs import OpenTabs
@@ -76,8 +75,10 @@ async def hire(
     It also pays when the seller or the buyer's own node stops gracefully. If the ledger stops together with the seller,
     the buyer pays when the ledger is back.
 
-    On an escrow ledger, a call or a part that the buyer's account cannot cover raises `EscrowRefused`, and the tab
-    works again after a deposit. If the money is spent elsewhere while the tab is open, the seller gets what is left.
+    On an escrow ledger, a hold backs the tab before the seller works. The buyer extends the hold in slices of at most
+    an eighth of its balance, and the end of the block releases the rest. A call or a part that the account cannot cover
+    raises `EscrowRefused`, and the tab works again after a deposit. If the buyer is killed, the seller collects more
+    than 99 % of the bill from the hold, and releases the rest, within about ten minutes.
 
     A buyer pays for each part, whatever its quality. A call that still runs at the end of the block ends with `Closed`,
     and the seller stops its work.
@@ -120,7 +121,7 @@ async def hire(
         DeadlineExceeded: The ledger did not answer, or the seller did not acknowledge a total on a chain. The final
             payment is first retried for a minute. The error and `Tab.unconfirmed` state the amount.
     """
-    # Each payment is a transfer with a unique id, which is repeated if its outcome is unknown. When the seller asks,
+    # A payment whose outcome is unknown is repeated with the same id. When the seller asks,
     # the buyer pays on all its tabs with that seller, first for the parts that the caller has read, and after 5 s also
     # for unread parts.
     tab = Tab(speaker, listing, limit, payments)
@@ -165,7 +166,6 @@ class Tab:
         self._reserved = 0  # the least price of the calls that wait for their first part
         self._uncovered = 0  # the price of a delivered part that the balance did not cover, until a deposit does
         self._tabs: dict[str, BuyerTab] = {}
-        self._funds = Funds(self._tabs.values())
         self._open_tabs = node_local(speaker, OpenTabs)
         self._current: BuyerTab | None = None
         self._opening = asyncio.Lock()
@@ -276,7 +276,6 @@ class Tab:
         self._subscription = await in_loop(port, subscribe)
         self._open_tabs.add(self._pay_at_stop)
         await self._usable()
-        await self._funds.refresh()
 
     async def _usable(self) -> BuyerTab:
         """Return the tab for the next call, and open one if necessary."""
@@ -317,7 +316,7 @@ class Tab:
         if self._journal is not None and asked.payer:  # The buyer may be killed while it locks the funds.
             self._journal.opened(listing, tab.terms, acknowledged=acknowledged)
         try:
-            tab.terms = replace(terms, payer=await self._payments.open(self._payer, terms))
+            tab.opened(replace(terms, payer=await self._payments.open(self._payer, terms)))
         except BaseException:
             if asked.payer:  # The funds may be locked all the same, so the seller is asked to release them.
                 self._tabs[terms.id], tab.ended = tab, True
@@ -372,16 +371,22 @@ class Tab:
 
     async def _pay_at_stop(self) -> None:
         self._closed = True
+        for tab in self._tabs.values():
+            if tab.hold is not None:  # Nothing more is counted, so the payment can release the hold.
+                self._end(tab)
         await asyncio.gather(*(tab.settle() for tab in self._tabs.values()), return_exceptions=True)
+
+    def _end(self, tab: BuyerTab) -> None:
+        for call in tab.reading.values():
+            call._interrupt(Closed("this tab is closed. Read the reply within the block of `hire`"))
+        tab.reading.clear()
+        tab.arrived, tab.ended = tab.total, True
 
     async def _close(self) -> None:
         self._closed = True
         tabs = list(self._tabs.values())
         for tab in tabs:
-            for call in tab.reading.values():
-                call._interrupt(Closed("this tab is closed. Read the reply within the block of `hire`"))
-            tab.reading.clear()
-            tab.arrived, tab.ended = tab.total, True
+            self._end(tab)
         settling = asyncio.gather(*(tab.settle() for tab in tabs), return_exceptions=True)
         try:
             await asyncio.wait([settling], timeout=RELEASE_S)
@@ -391,7 +396,7 @@ class Tab:
         finally:
             self._open_tabs.remove(self._pay_at_stop)
             settling.cancel()
-            await cancel_and_wait(*(tab.task for tab in tabs))
+            await asyncio.gather(*(tab.cancel_tasks() for tab in tabs))
             await asyncio.gather(settling, return_exceptions=True)
             for tab in tabs:
                 if not tab.closed:
@@ -469,7 +474,7 @@ class TabAnswer[R: Message]:
         self._number = self._cost = self._reserved = 0
         self._due = tab.listing.call
         self._ahead = 0  # parts that are counted but not read
-        self._uncounted: R | None = None  # a part that waits for the balance, and survives a cancelled read
+        self._uncounted: R | None = None  # a part that waits for the hold, and survives a cancelled read
 
     @property
     def id(self) -> str:
@@ -521,25 +526,33 @@ class TabAnswer[R: Message]:
             self._ahead -= 1
             return part
         size = self._kind.ByteSize(part) if owner.listing.byte else 0
-        if owner._funds.total < owner._spent + self._price(size) <= owner.limit and not owner._closed:
+        cost = self._price(size)
+        if self._on is not None and owner._spent + cost <= owner.limit and not self._is_covered(self._on, cost):
             self._uncounted = part
-            await self._refresh_funds()
-            if owner._funds.total < owner._spent + self._price(size):
-                owner._uncovered = self._price(size)
+            try:
+                await self._extend_hold(self._on, cost)
+            except EscrowRefused:
+                owner._uncovered = cost
+                raise
         self._uncounted = None
         self._count(size)
         return part
 
-    async def _refresh_funds(self) -> None:
-        """Read the balance within the call's time limit. A payment that has started continues in the background."""
-        timeout_s = self._options["timeout_s"] or CLOSE_S
+    def _is_covered(self, tab: BuyerTab, cost: int) -> bool:
+        """Return whether money backs the next part of this call. A closed tab counts no further part."""
+        return tab.hold is None or self._tab._closed or tab.hold.covers(cost - self._reserved)
+
+    async def _extend_hold(self, tab: BuyerTab, cost: int) -> None:
+        """Set money aside for the next part, within the call's time limit."""
+        assert tab.hold is not None
+        owner = self._tab
         try:
-            async with asyncio.timeout(timeout_s):
-                await self._tab._funds.refresh()
+            async with asyncio.timeout(self._options["timeout_s"] or CLOSE_S):
+                await tab.hold.extend(cost, owner.limit - owner._spent - owner._reserved, self._reserved)
         except TimeoutError:
             raise DeadlineExceeded(
-                f"the bill has reached the last known balance, and the ledger {self._tab.listing.ledger!r} has not "
-                "answered in time. Check the ledger, and call again"
+                f"the tab needs more money, and the ledger {owner.listing.ledger!r} has not answered in time. "
+                "Check the ledger, and call again"
             ) from None
 
     def _price(self, size: int) -> int:
@@ -555,25 +568,27 @@ class TabAnswer[R: Message]:
         if tab.refused:
             await tab.settle()  # the account may have been filled meanwhile
         least = listing.call + listing.part
-        needed = max(least, owner._uncovered)  # The seller must not work again for a part that it cannot sell.
-        if owner._spent + owner._reserved + needed > owner._funds.total:
-            await self._refresh_funds()
+        # The seller must not work again for a part that it cannot sell.
+        needed = max(least, listing.byte, owner._uncovered)
         owner._admit()  # other calls may have started meanwhile
-        owner._funds.check(owner._spent + owner._reserved, needed)
+        if not self._is_covered(tab, needed):
+            await self._extend_hold(tab, needed)
+            owner._admit()
         owner._uncovered = 0
         self._number = tab.calls
         sender = TaggedSpeaker(owner._speaker, write_tag(tab.terms.id, self._number, tab.terms.payer))
         self._answer = sender.stream(self._message, self._kind, to=listing.agent, **self._options)
         self._on, tab.reading[self._number] = tab, self
         tab.calls += 1
-        self._reserve(least)
+        self._reserve(tab, least)
         try:
             await self._answer.__aenter__()
         except BaseException:
             await self._leave(report=False)
             raise
 
-    def _reserve(self, amount: int) -> None:
+    def _reserve(self, tab: BuyerTab, amount: int) -> None:
+        tab.reserved += amount - self._reserved
         self._tab._reserved += amount - self._reserved
         self._reserved = amount
 
@@ -587,9 +602,8 @@ class TabAnswer[R: Message]:
         cost = self._price(size)
         if owner._spent + cost > owner.limit:
             raise owner._exceeded(cost)
-        owner._funds.check(owner._spent, cost)
         if self._reserved:
-            self._reserve(0)
+            self._reserve(tab, 0)
         self._due = 0
         self._cost += cost
         owner._spent += cost
@@ -597,9 +611,12 @@ class TabAnswer[R: Message]:
 
     def _count_unread(self) -> None:
         """Count the parts that have arrived but were not read, so that a paused reader does not block the seller."""
-        if self._answer is not None and self._uncounted is None:
+        if self._answer is not None and self._on is not None and self._uncounted is None:
             with suppress(AgentBusError):  # the reader gets the error when it reaches that part
                 for size in AnswerControl(self._answer).unread_sizes(self._ahead):
+                    if not self._is_covered(self._on, self._price(size)):
+                        self._on.unread = self._price(size)  # The seller asks again within a second.
+                        return
                     self._count(size)
                     self._ahead += 1
 
@@ -610,9 +627,9 @@ class TabAnswer[R: Message]:
     async def _leave(self, *, report: bool) -> None:
         """End the call. With `report`, notify the seller at once, because it may have charged for further parts."""
         tab, self._on = self._on, None
-        self._reserve(0)
         if tab is None or self._answer is None:
             return
+        self._reserve(tab, 0)
         await self._answer.__aexit__()
         if tab.reading.pop(self._number, None) is not None:
             tab.arrived += self._cost

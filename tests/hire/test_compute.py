@@ -169,10 +169,12 @@ async def test_only_the_named_providers_get_chunks(running):
 
 
 async def test_an_account_that_runs_dry_keeps_the_checked_results(running):
-    async with running(InlineProvider(credit=100), InlineProvider(credit=10**5), funds=120) as (node, address, run):
+    providers = InlineProvider(credit=100), InlineProvider(credit=10**5)
+    async with running(*providers, funds=120) as (node, address, run):
         with pytest.raises(EscrowRefused, match="'buyer' has") as refused:
             await run(node, address, CHUNKS, limit=10**5, check="all")
-        assert len(refused.value.results) >= 10
+        assert len(refused.value.results) >= 2
+        assert sum(provider.runs for provider in providers) == 12
         assert all(CHUNKS[index] == result for index, result in refused.value.results.items())
 
 

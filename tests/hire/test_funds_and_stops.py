@@ -7,8 +7,7 @@ import pytest
 
 from agentbus import Node, rpc
 from agentbus.errors import AgentBusError, DeadlineExceeded, EscrowRefused
-from agentbus.hire import EscrowPayments, Payment, hire, listings, priced
-from agentbus.hire._funds import Funds
+from agentbus.hire import EscrowPayments, hire, listings, priced
 from agentbus.market import EscrowClient, EscrowLedger, Reason
 from agentbus.testing import Simulation
 
@@ -119,17 +118,13 @@ async def test_stream_uses_a_deposit_and_loses_no_part_to_a_cancelled_read(sim):
 
 
 @simulated
-async def test_seller_gets_the_rest_if_the_money_was_spent_elsewhere(sim):
+async def test_money_that_backs_a_tab_cannot_be_spent_elsewhere(sim):
     bank, buyer = await market(sim, funds=100)
-
-    async def buy():
-        async with hire(buyer, await offer(buyer), limit=1000) as tab:
-            await read(tab, Words(count=5))
+    async with hire(buyer, await offer(buyer), limit=1000) as tab:
+        await read(tab, Words(count=5))
+        with pytest.raises(EscrowRefused, match="has 10 of 40"):
             await EscrowClient(buyer).transfer("rent", "buyer", "bank", 40)
-
-    with pytest.raises(EscrowRefused, match=f"has 60 of {cost(5)}"):
-        await buy()
-    assert await earned(bank) == 60
+    assert await earned(bank) == cost(5)
 
 
 @simulated
@@ -205,18 +200,3 @@ def test_payments_work_on_a_slow_line(distant, round_trip_s):
         assert await earned(bank) == cost(8)
 
     Simulation(seed=1).run(scenario)
-
-
-async def test_balance_is_read_again_if_a_payment_has_overtaken_the_query():
-    class OvertakenTab:
-        payment = Payment()
-        unconfirmed = 0
-        task = None
-
-        async def balance(self):
-            self.payment = Payment(1, 30)
-            return 70
-
-    funds = Funds([OvertakenTab()])
-    await funds.refresh()
-    assert funds.total == 100

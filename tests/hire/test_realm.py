@@ -50,7 +50,7 @@ async def test_services_are_hired_in_a_realm_with_identities(worlds, tmp_path, m
         assert f"paid {cost(2)} ticks" in called.err
         shown = await agentbus("hire", "account", "shop", "--last", "1", *identity)
         _, line, summary = shown.out.splitlines()
-        assert line.split()[2:] == ["transfer", "buyer", f"+{cost(2)}", str(tab.paid + cost(2))]
+        assert line.split()[2:] == ["collect", "buyer", f"+{cost(2)}", str(tab.paid + cost(2))]
         assert f"balance of {tab.paid + cost(2)} ticks" in summary
         assert await EscrowClient(bank).balance("shop") == tab.paid + cost(2)
         assert (await audit(bank.transport, realm="plant")).sound

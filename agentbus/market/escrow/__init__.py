@@ -18,6 +18,7 @@ from ._codec import EscrowReply
 from ._machine import LedgerMachine
 from ._model import (
     Account,
+    Collect,
     Command,
     Dispute,
     Entry,
@@ -28,6 +29,7 @@ from ._model import (
     Open,
     Receipt,
     Refund,
+    Reserve,
     Resolve,
     Settle,
     Transfer,
@@ -38,6 +40,7 @@ __all__ = [
     "Account",
     "Audit",
     "Auditor",
+    "Collect",
     "Command",
     "Dispute",
     "Entry",
@@ -52,6 +55,7 @@ __all__ = [
     "Open",
     "Receipt",
     "Refund",
+    "Reserve",
     "Resolve",
     "Settle",
     "Transfer",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from math import isfinite
 
 from google.protobuf.message import DecodeError
@@ -11,6 +12,7 @@ from ...wire.v1.escrow_pb2 import (
     EscrowAccount,
     EscrowAgain,
     EscrowAnswer,
+    EscrowCollect,
     EscrowDispute,
     EscrowEntry,
     EscrowHead,
@@ -23,6 +25,7 @@ from ...wire.v1.escrow_pb2 import (
     EscrowRefusal,
     EscrowReply,
     EscrowRequest,
+    EscrowReserve,
     EscrowResolve,
     EscrowSettle,
     EscrowTransfer,
@@ -33,6 +36,7 @@ from .._model import Reason, Refusal
 from ._model import (
     HEAD,
     Account,
+    Collect,
     Command,
     Damaged,
     Dispute,
@@ -45,6 +49,7 @@ from ._model import (
     Receipt,
     Record,
     Refund,
+    Reserve,
     Resolve,
     Settle,
     Transfer,
@@ -209,6 +214,8 @@ def _held(held: Held) -> EscrowHeld:
         paid=held.paid,
         ended_by=held.ended_by,
         disputable=held.disputable,
+        collector=held.collector,
+        anchor=held.anchor,
     )
 
 
@@ -233,6 +240,8 @@ def _read_held(read: EscrowHeld) -> Held | None:
         paid=read.paid,
         ended_by=read.ended_by,
         disputable=read.disputable,
+        collector=read.collector,
+        anchor=read.anchor,
     )
 
 
@@ -299,6 +308,10 @@ def _write_command(request: EscrowRequest, command: Command) -> None:
             request.dispute.CopyFrom(EscrowDispute(hold=name))
         case Resolve(hold=name, amount=amount):
             request.resolve.CopyFrom(EscrowResolve(hold=name, amount=amount))
+        case Reserve():
+            request.reserve.CopyFrom(EscrowReserve(**asdict(command)))
+        case Collect(hold=name, total=total, proof=proof, release=release):
+            request.collect.CopyFrom(EscrowCollect(hold=name, total=total, proof=proof or b"", release=bool(release)))
 
 
 def _read_command(request: EscrowRequest) -> Command | None:
@@ -326,5 +339,18 @@ def _read_command(request: EscrowRequest) -> Command | None:
             return Dispute(hold=request.dispute.hold)
         case "resolve":
             return Resolve(hold=request.resolve.hold, amount=request.resolve.amount)
+        case "reserve":
+            asked = request.reserve
+            return Reserve(
+                hold=asked.hold,
+                payer=asked.payer,
+                payee=asked.payee,
+                total=asked.total,
+                collector=asked.collector,
+                anchor=asked.anchor,
+            )
+        case "collect":
+            asked = request.collect
+            return Collect(hold=asked.hold, total=asked.total, proof=asked.proof, release=asked.release)
         case _:
             return None

@@ -28,6 +28,7 @@ from ..._support._validation import (
 from ...storage.leases._model import LeaseConfig
 from ...transports._stream_specs import MAX_BATCH
 from .._model import Reason, Refusal, wrong_amount
+from ._hash_chain import HASH_BYTES
 
 ROOM = (
     "host it with a greater max_bytes. In a realm with identities, also run agentbus realm change "
@@ -172,7 +173,52 @@ class Resolve:
         settle_whole(self, "amount")
 
 
-Command = Open | Transfer | Hold | Settle | Refund | Dispute | Resolve
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reserve:
+    """Creates or resizes the hold that backs a running bill, such as a tab of `agentbus.hire.hire`.
+
+    Only the owner of the payer's account may send this command. That owner may also `Refund` the hold at any time, so
+    the hold protects the payee from the payer's crash and other spending, but not from a dishonest payer.
+
+    Attributes:
+        total: The bill that the hold covers, including what is already paid.
+        collector: The agent that may `Collect` the totals that the payer has confirmed.
+        anchor: The end of the hash chain with which the payer confirms totals.
+    """
+
+    hold: str
+    payer: str
+    payee: str
+    total: int
+    collector: str
+    anchor: bytes
+
+    def __post_init__(self) -> None:
+        settle_whole(self, "total")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Collect:
+    """Raises the payments from a hold that `Reserve` has created to `total`. A lower total pays nothing.
+
+    If the owner of the payer's account sends this command, that account pays whatever the hold lacks. The hold's
+    collector needs a `proof`, and gets at most the money in the hold.
+
+    Attributes:
+        proof: The hash with which the payer has confirmed the total.
+        release: Whether the rest returns to the payer.
+    """
+
+    hold: str
+    total: int
+    proof: bytes = b""
+    release: bool = False
+
+    def __post_init__(self) -> None:
+        settle_whole(self, "total")
+
+
+Command = Open | Transfer | Hold | Settle | Refund | Dispute | Resolve | Reserve | Collect
 """Any command that changes an escrow ledger. `EscrowClient.do` executes a command."""
 
 
@@ -213,6 +259,8 @@ class Held:
         paid: The amount that the payee has received.
         ended_by: The transaction that ended the hold, if any.
         disputable: Whether the hold stays open after a settlement that pays only part of it.
+        collector: As for `Reserve`, and empty in other holds.
+        anchor: As for `Reserve`.
     """
 
     id: str
@@ -225,6 +273,8 @@ class Held:
     paid: int = 0
     ended_by: str = ""
     disputable: bool = False
+    collector: str = ""
+    anchor: bytes = b""
 
     @property
     def balance(self) -> int:
@@ -342,6 +392,12 @@ def malformed(transaction: str, by: str, command: Command) -> Refusal | None:
             names, amount = {"hold": command.hold}, command.amount
         case Resolve():
             names, amount, least = {"hold": command.hold}, command.amount, 0
+        case Reserve():
+            names = {"hold": command.hold, "payer": command.payer, "payee": command.payee}
+            names["collector"] = command.collector
+            amount, least = command.total, 0
+        case Collect():
+            names, amount, least = {"hold": command.hold}, command.total, 0
         case Refund() | Dispute():
             names = {"hold": command.hold}
         case _:  # pyright: ignore[reportUnnecessaryComparison]
@@ -352,9 +408,14 @@ def malformed(transaction: str, by: str, command: Command) -> Refusal | None:
             return Refusal(party=transaction, reason=Reason.NOT_A_NAME, text=wrong_name(what, name))
     if (wrong := wrong_amount(next(iter(names.values())), amount, least=least)) is not None:
         return wrong
-    if isinstance(command, Transfer | Hold) and command.payer == command.payee:
+    if isinstance(command, Transfer | Hold | Reserve) and command.payer == command.payee:
         text = f"account {command.payer!r} would pay itself. Name another payee"
         return Refusal(party=command.payer, reason=Reason.TO_ONESELF, text=text)
+    if isinstance(command, Reserve | Collect):
+        digest = command.anchor if isinstance(command, Reserve) else command.proof or bytes(HASH_BYTES)
+        if type(digest) is not bytes or len(digest) != HASH_BYTES:
+            text = f"{shown(digest)} is not part of a hash chain. Pass {HASH_BYTES} bytes"
+            return Refusal(party=transaction, reason=Reason.NOT_A_COMMITMENT, text=text)
     if isinstance(command, Hold):
         if real(command.for_s) is None:
             text = f"for_s={shown(command.for_s)} is of type {type(command.for_s).__name__}. Pass a number of seconds"

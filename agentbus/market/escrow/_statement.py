@@ -21,6 +21,7 @@ from ._model import (
     Hold,
     Open,
     Receipt,
+    Reserve,
     Transfer,
     account_key,
     hold_account,
@@ -61,15 +62,17 @@ async def read_statement(speaker: Speaker, ledger: str, account: str, last: int 
     transport, realm = transport_and_realm(speaker)
     bucket = await attach_bucket(transport, realm, bucket_name(ledger))
     owner = await _owner(bucket, f"ledger {ledger!r} in the realm {realm!r}", account)
-    lines, holds, balance, held = deque[StatementLine](maxlen=last), dict[str, Hold](), 0, 0
+    lines, holds, balance, held = deque[StatementLine](maxlen=last), dict[str, Hold | Reserve](), 0, 0
     async for receipt in _receipts(await hub_transport(transport, realm), bucket):
         if isinstance(command := receipt.command, Open):
             continue
-        parties = command if isinstance(command, Transfer | Hold) else holds.get(hold_account(command.hold))
+        parties = command if isinstance(command, Transfer | Hold | Reserve) else holds.get(hold_account(command.hold))
         if parties is None or account not in (parties.payer, parties.payee):
             continue
         if isinstance(command, Hold):
             holds[hold_account(receipt.transaction)] = command
+        elif isinstance(command, Reserve):
+            holds[hold_account(command.hold)] = command
         if account == parties.payer:
             held += sum(entry.amount for entry in receipt.entries if entry.account in holds)
         if amount := sum(entry.amount for entry in receipt.entries if entry.account == account):

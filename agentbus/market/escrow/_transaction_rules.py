@@ -1,7 +1,7 @@
 """Computes the effect of a ledger command on accounts and holds, or the reason for refusing it. Pure.
 
 Invariants: the entries of a transaction add up to 0. Only the issuer's balance goes below 0. A refused command changes
-nothing. A hold ends only once.
+nothing. A hold ends only once, unless `Reserve` opens it again.
 """
 
 from __future__ import annotations
@@ -10,8 +10,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from .._model import MAX_AMOUNT, Reason, Refusal
+from ._hash_chain import is_confirmed
 from ._model import (
     Account,
+    Collect,
     Command,
     Damaged,
     Dispute,
@@ -22,6 +24,7 @@ from ._model import (
     Open,
     Record,
     Refund,
+    Reserve,
     Resolve,
     Settle,
     Transfer,
@@ -49,6 +52,8 @@ def keys_of(command: Command, known: Callable[[str], bool], find: Find) -> list[
             return [account_key(command.account)]
         case Transfer() | Hold():
             return [account_key(command.payer), account_key(command.payee)]
+        case Reserve():
+            return [hold_key(command.hold), account_key(command.payer), account_key(command.payee)]
         case _:
             key = hold_key(command.hold)
             held = find(key) if known(key) else None
@@ -72,6 +77,10 @@ def post(command: Command, transaction: str, by: str, find: Find, now: float) ->
                 return _transfer(command, by, find)
             case Hold():
                 return _hold(command, transaction, by, find, now)
+            case Reserve():
+                return _reserve(command, transaction, by, find, now)
+            case Collect():
+                return _collect(command, transaction, by, find)
             case Dispute():
                 return _dispute(command, by, find)
             case Settle() | Refund() | Resolve():
@@ -124,6 +133,62 @@ def _hold(command: Hold, transaction: str, by: str, find: Find, now: float) -> P
     )
     entries = (Entry(payer.name, -held.amount), Entry(hold_account(held.id), held.amount))
     return Posting(entries, {**_moved(payer, -held.amount), hold_key(held.id): held})
+
+
+def _reserve(command: Reserve, transaction: str, by: str, find: Find, now: float) -> Posting:
+    payer, payee = _account(command.payer, find), _account(command.payee, find)
+    _owned(payer, by)
+    parties = payer.name, payee.name, command.collector, command.anchor
+    if find(hold_key(command.hold)) is not None:
+        held = _held(command.hold, find)
+        if (held.payer, held.payee, held.collector, held.anchor) != parties:
+            raise _CommandRefused(held.id, Reason.MISMATCH, f"hold {held.id!r} has other terms. Use another name")
+    elif command.total:
+        held = Held(
+            id=command.hold,
+            payer=payer.name,
+            payee=payee.name,
+            amount=0,
+            expires_s=now,
+            collector=command.collector,
+            anchor=command.anchor,
+        )
+    else:
+        raise _CommandRefused(command.hold, Reason.TOO_LITTLE, "a new hold needs a total of at least 1")
+    return _resize(held, held.paid, max(0, command.total - held.paid), transaction, find)
+
+
+def _collect(command: Collect, transaction: str, by: str, find: Find) -> Posting:
+    held = _held(command.hold, find)
+    total = max(command.total, held.paid)
+    if not held.collector:
+        raise _CommandRefused(held.id, Reason.MISMATCH, f"hold {held.id!r} backs no running bill. Use Settle")
+    if by != _account(held.payer, find).owner:
+        if by != held.collector:
+            raise _CommandRefused(held.id, Reason.NOT_YOURS, f"only {held.collector!r} can collect hold {held.id!r}")
+        if total > held.paid and not is_confirmed(held.anchor, total, command.proof):
+            text = f"the payer of hold {held.id!r} has not confirmed a total of {total}. Pass the payer's proof"
+            raise _CommandRefused(held.id, Reason.MISMATCH, text)
+        total = min(total, held.paid + held.balance)
+    rest = 0 if command.release else max(0, held.paid + held.balance - total)
+    return _resize(held, total, rest, transaction, find)
+
+
+def _resize(held: Held, paid: int, rest: int, transaction: str, find: Find) -> Posting:
+    """Raise a running bill's payments to `paid`, and leave `rest` in its hold. The payer's account balances both."""
+    if rest:
+        changed = replace(held, amount=paid + rest, paid=paid, state=HoldState.OPEN, ended_by="")
+    else:
+        state = HoldState.SETTLED if paid else HoldState.REFUNDED
+        changed = replace(held, amount=max(held.amount, paid), paid=paid, state=state, ended_by=transaction)
+    to_hold, to_payee = rest - held.balance, paid - held.paid
+    entries = [Entry(hold_account(held.id), to_hold)] if to_hold else []
+    records: dict[str, Record] = {hold_key(held.id): changed}
+    for name, amount in ((held.payee, to_payee), (held.payer, -to_hold - to_payee)):
+        if amount:
+            entries.append(Entry(name, amount))
+            records |= _moved(_account(name, find), amount)
+    return Posting(tuple(entries), records)
 
 
 def _dispute(command: Dispute, by: str, find: Find) -> Posting:
@@ -206,7 +271,7 @@ def _account(name: str, find: Find) -> Account:
     raise _CommandRefused(name, Reason.NO_SUCH_ACCOUNT, f"there is no account {name!r}. Open it first")
 
 
-def _running(hold: str, find: Find) -> Held:
+def _held(hold: str, find: Find) -> Held:
     found = find(hold_key(hold))
     if isinstance(found, Damaged):
         raise _CommandRefused(
@@ -216,6 +281,11 @@ def _running(hold: str, find: Find) -> Held:
         raise _CommandRefused(
             hold, Reason.NO_SUCH_HOLD, f"there is no hold {hold!r}. Pass the id of the transaction that created it"
         )
+    return found
+
+
+def _running(hold: str, find: Find) -> Held:
+    found = _held(hold, find)
     if found.ended_by:
         text = f"hold {hold!r} was {found.state.name.lower()} by transaction {found.ended_by!r}, and cannot end twice"
         raise _CommandRefused(hold, Reason.ENDED, text)

@@ -26,7 +26,7 @@ ESCROW_HOLD_STATE_DISPUTABLE_OPEN: EscrowHoldState
 ESCROW_HOLD_STATE_DISPUTABLE_DISPUTED: EscrowHoldState
 
 class EscrowRequest(_message.Message):
-    __slots__ = ("ledger", "transaction", "open", "transfer", "hold", "settle", "refund", "dispute", "resolve")
+    __slots__ = ("ledger", "transaction", "open", "transfer", "hold", "settle", "refund", "dispute", "resolve", "reserve", "collect")
     LEDGER_FIELD_NUMBER: _ClassVar[int]
     TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -36,6 +36,8 @@ class EscrowRequest(_message.Message):
     REFUND_FIELD_NUMBER: _ClassVar[int]
     DISPUTE_FIELD_NUMBER: _ClassVar[int]
     RESOLVE_FIELD_NUMBER: _ClassVar[int]
+    RESERVE_FIELD_NUMBER: _ClassVar[int]
+    COLLECT_FIELD_NUMBER: _ClassVar[int]
     ledger: str
     transaction: str
     open: EscrowOpen
@@ -45,7 +47,9 @@ class EscrowRequest(_message.Message):
     refund: EscrowRefund
     dispute: EscrowDispute
     resolve: EscrowResolve
-    def __init__(self, ledger: _Optional[str] = ..., transaction: _Optional[str] = ..., open: _Optional[_Union[EscrowOpen, _Mapping]] = ..., transfer: _Optional[_Union[EscrowTransfer, _Mapping]] = ..., hold: _Optional[_Union[EscrowHold, _Mapping]] = ..., settle: _Optional[_Union[EscrowSettle, _Mapping]] = ..., refund: _Optional[_Union[EscrowRefund, _Mapping]] = ..., dispute: _Optional[_Union[EscrowDispute, _Mapping]] = ..., resolve: _Optional[_Union[EscrowResolve, _Mapping]] = ...) -> None: ...
+    reserve: EscrowReserve
+    collect: EscrowCollect
+    def __init__(self, ledger: _Optional[str] = ..., transaction: _Optional[str] = ..., open: _Optional[_Union[EscrowOpen, _Mapping]] = ..., transfer: _Optional[_Union[EscrowTransfer, _Mapping]] = ..., hold: _Optional[_Union[EscrowHold, _Mapping]] = ..., settle: _Optional[_Union[EscrowSettle, _Mapping]] = ..., refund: _Optional[_Union[EscrowRefund, _Mapping]] = ..., dispute: _Optional[_Union[EscrowDispute, _Mapping]] = ..., resolve: _Optional[_Union[EscrowResolve, _Mapping]] = ..., reserve: _Optional[_Union[EscrowReserve, _Mapping]] = ..., collect: _Optional[_Union[EscrowCollect, _Mapping]] = ...) -> None: ...
 
 class EscrowOpen(_message.Message):
     __slots__ = ("account",)
@@ -106,6 +110,34 @@ class EscrowResolve(_message.Message):
     hold: str
     amount: int
     def __init__(self, hold: _Optional[str] = ..., amount: _Optional[int] = ...) -> None: ...
+
+class EscrowReserve(_message.Message):
+    __slots__ = ("hold", "payer", "payee", "total", "collector", "anchor")
+    HOLD_FIELD_NUMBER: _ClassVar[int]
+    PAYER_FIELD_NUMBER: _ClassVar[int]
+    PAYEE_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    COLLECTOR_FIELD_NUMBER: _ClassVar[int]
+    ANCHOR_FIELD_NUMBER: _ClassVar[int]
+    hold: str
+    payer: str
+    payee: str
+    total: int
+    collector: str
+    anchor: bytes
+    def __init__(self, hold: _Optional[str] = ..., payer: _Optional[str] = ..., payee: _Optional[str] = ..., total: _Optional[int] = ..., collector: _Optional[str] = ..., anchor: _Optional[bytes] = ...) -> None: ...
+
+class EscrowCollect(_message.Message):
+    __slots__ = ("hold", "total", "proof", "release")
+    HOLD_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    PROOF_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_FIELD_NUMBER: _ClassVar[int]
+    hold: str
+    total: int
+    proof: bytes
+    release: bool
+    def __init__(self, hold: _Optional[str] = ..., total: _Optional[int] = ..., proof: _Optional[bytes] = ..., release: bool = ...) -> None: ...
 
 class EscrowReply(_message.Message):
     __slots__ = ("receipt", "refusal", "again")
@@ -170,7 +202,7 @@ class EscrowAccount(_message.Message):
     def __init__(self, name: _Optional[str] = ..., owner: _Optional[str] = ..., balance: _Optional[int] = ..., issuer: bool = ...) -> None: ...
 
 class EscrowHeld(_message.Message):
-    __slots__ = ("id", "payer", "payee", "amount", "expires_s", "arbiter", "state", "paid", "ended_by", "disputable")
+    __slots__ = ("id", "payer", "payee", "amount", "expires_s", "arbiter", "state", "paid", "ended_by", "disputable", "collector", "anchor")
     ID_FIELD_NUMBER: _ClassVar[int]
     PAYER_FIELD_NUMBER: _ClassVar[int]
     PAYEE_FIELD_NUMBER: _ClassVar[int]
@@ -181,6 +213,8 @@ class EscrowHeld(_message.Message):
     PAID_FIELD_NUMBER: _ClassVar[int]
     ENDED_BY_FIELD_NUMBER: _ClassVar[int]
     DISPUTABLE_FIELD_NUMBER: _ClassVar[int]
+    COLLECTOR_FIELD_NUMBER: _ClassVar[int]
+    ANCHOR_FIELD_NUMBER: _ClassVar[int]
     id: str
     payer: str
     payee: str
@@ -191,7 +225,9 @@ class EscrowHeld(_message.Message):
     paid: int
     ended_by: str
     disputable: bool
-    def __init__(self, id: _Optional[str] = ..., payer: _Optional[str] = ..., payee: _Optional[str] = ..., amount: _Optional[int] = ..., expires_s: _Optional[float] = ..., arbiter: _Optional[str] = ..., state: _Optional[_Union[EscrowHoldState, str]] = ..., paid: _Optional[int] = ..., ended_by: _Optional[str] = ..., disputable: bool = ...) -> None: ...
+    collector: str
+    anchor: bytes
+    def __init__(self, id: _Optional[str] = ..., payer: _Optional[str] = ..., payee: _Optional[str] = ..., amount: _Optional[int] = ..., expires_s: _Optional[float] = ..., arbiter: _Optional[str] = ..., state: _Optional[_Union[EscrowHoldState, str]] = ..., paid: _Optional[int] = ..., ended_by: _Optional[str] = ..., disputable: bool = ..., collector: _Optional[str] = ..., anchor: _Optional[bytes] = ...) -> None: ...
 
 class EscrowHead(_message.Message):
     __slots__ = ("token", "writer", "issuer", "batches", "transactions")

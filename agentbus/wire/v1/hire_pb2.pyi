@@ -85,7 +85,7 @@ class TabOpened(_message.Message):
     def __init__(self, id: _Optional[str] = ..., secret: _Optional[bytes] = ..., account: _Optional[str] = ..., credit: _Optional[int] = ...) -> None: ...
 
 class TabUpdate(_message.Message):
-    __slots__ = ("id", "calls", "open", "arrived", "payment", "total", "proof", "closed", "payer")
+    __slots__ = ("id", "calls", "open", "arrived", "payment", "total", "proof", "closed", "payer", "confirmed", "confirmation")
     ID_FIELD_NUMBER: _ClassVar[int]
     CALLS_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -95,6 +95,8 @@ class TabUpdate(_message.Message):
     PROOF_FIELD_NUMBER: _ClassVar[int]
     CLOSED_FIELD_NUMBER: _ClassVar[int]
     PAYER_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMATION_FIELD_NUMBER: _ClassVar[int]
     id: str
     calls: int
     open: _containers.RepeatedScalarFieldContainer[int]
@@ -104,7 +106,9 @@ class TabUpdate(_message.Message):
     proof: bytes
     closed: bool
     payer: str
-    def __init__(self, id: _Optional[str] = ..., calls: _Optional[int] = ..., open: _Optional[_Iterable[int]] = ..., arrived: _Optional[int] = ..., payment: _Optional[int] = ..., total: _Optional[int] = ..., proof: _Optional[bytes] = ..., closed: bool = ..., payer: _Optional[str] = ...) -> None: ...
+    confirmed: int
+    confirmation: bytes
+    def __init__(self, id: _Optional[str] = ..., calls: _Optional[int] = ..., open: _Optional[_Iterable[int]] = ..., arrived: _Optional[int] = ..., payment: _Optional[int] = ..., total: _Optional[int] = ..., proof: _Optional[bytes] = ..., closed: bool = ..., payer: _Optional[str] = ..., confirmed: _Optional[int] = ..., confirmation: _Optional[bytes] = ...) -> None: ...
 
 class ConfirmTab(_message.Message):
     __slots__ = ("update",)

@@ -9,6 +9,7 @@ import pytest
 from agentbus.market import Reason, Refusal
 from agentbus.market._model import MAX_AMOUNT
 from agentbus.market.escrow import (
+    Collect,
     Dispute,
     Entry,
     Hold,
@@ -16,10 +17,12 @@ from agentbus.market.escrow import (
     Open,
     Receipt,
     Refund,
+    Reserve,
     Resolve,
     Settle,
     Transfer,
 )
+from agentbus.market.escrow._hash_chain import HashChain
 
 from .books import ISSUER, Books
 
@@ -194,3 +197,61 @@ def test_no_account_holds_more_than_an_int64(books: Books) -> None:
     assert isinstance(books.do("alice", "t3", Transfer(payer="alice", payee="bob", amount=100)), Receipt)
     assert books.balance("bob") == MAX_AMOUNT
     assert books.store.auditor().audit().sound
+
+
+CHAIN = HashChain(b"seed", 100)
+
+
+def reserve(total: int, **changes: Any) -> Reserve:
+    terms = {"hold": "tab", "payer": "alice", "payee": "bob", "collector": "shop", "anchor": CHAIN.anchor}
+    return Reserve(total=total, **terms | changes)
+
+
+def collect(total: int, confirmed: int, **options: Any) -> Collect:
+    return Collect(hold="tab", total=total, proof=CHAIN.confirm(confirmed)[1], **options)
+
+
+def test_running_bill_is_paid_once_whichever_side_comes_first(books: Books) -> None:
+    books.do("alice", "tab", reserve(40))
+    books.do("shop", "first", collect(10, 10))
+    books.do("alice", "second", Collect(hold="tab", total=15))
+    books.do("shop", "late", collect(12, 12))
+    assert balances(books) == (-100, 60, 15)
+    books.do("shop", "last", collect(20, 20, release=True))
+    assert balances(books) == (-100, 80, 20)
+    books.do("alice", "rest", Collect(hold="tab", total=25))
+    assert balances(books) == (-100, 75, 25)
+
+
+def test_collector_gets_no_more_than_is_held(books: Books) -> None:
+    books.do("alice", "tab", reserve(40))
+    books.do("alice", "less", reserve(30))
+    books.do("shop", "all", collect(50, 50))
+    assert balances(books) == (-100, 70, 30)
+
+
+@pytest.mark.parametrize(
+    ("by", "command", "reason"),
+    [
+        ("shop", collect(11, 10), Reason.MISMATCH),
+        ("shop", Collect(hold="tab", total=1), Reason.MISMATCH),
+        ("carol", collect(10, 10), Reason.NOT_YOURS),
+        ("alice", Collect(hold="h", total=1), Reason.MISMATCH),
+        ("alice", Collect(hold="tab", total=101), Reason.OVERDRAFT),
+        ("shop", reserve(50), Reason.NOT_YOURS),
+        ("alice", reserve(50, collector="carol"), Reason.MISMATCH),
+        ("alice", reserve(50, hold="h"), Reason.MISMATCH),
+        ("alice", reserve(0, hold="new"), Reason.TOO_LITTLE),
+        ("alice", reserve(50, anchor=b"short"), Reason.NOT_A_COMMITMENT),
+        ("alice", reserve(61), Reason.OVERDRAFT),
+    ],
+)
+def test_running_bill_refuses(books: Books, by: str, command: Reserve | Collect, reason: Reason) -> None:
+    hold(books)
+    books.do("alice", "tab", reserve(40))
+    assert refused(books.do(by, "wrong", command)) is reason
+
+
+@pytest.mark.parametrize("total", [1, 255, 2527, 10**9, MAX_AMOUNT - 1, MAX_AMOUNT])
+def test_hash_chain_confirms_over_99_percent_of_a_bill(total: int) -> None:
+    assert 0.99 * total < HashChain(b"seed", total).confirm(total)[0] <= total
