@@ -19,6 +19,7 @@ from ..agents._decorators import every, on, on_stop, rpc
 from ..agents._handler_context import Context
 from ..errors import Refused
 from ._codec import (
+    Ask,
     ConfirmTab,
     FindListings,
     HireListings,
@@ -47,10 +48,12 @@ class PriceMeter:
     Attributes:
         tariff_of: Returns the prices of an agent.
         features_of: Returns the `Listing.features` of an agent.
+        private_sessions: Whether the name of the buyer is put before `Ask.session`.
     """
 
     tariff_of: Callable[[Any], Tariff]
     features_of: Callable[[Any], tuple[str, ...]] = lambda _: ()
+    private_sessions: bool = False
 
     @property
     def behaviors(self) -> Mapping[str, Any]:
@@ -73,7 +76,7 @@ class PriceMeter:
             seller = _seller(agent)
             call = _ChargedCall(seller, await seller.admit(ctx.sender, *tag, tariff), tag[1], spec.reply)
             try:
-                outcome = method(request, ctx)
+                outcome = method(_with_own_session(request, ctx) if self.private_sessions else request, ctx)
                 if inspect.isawaitable(outcome):
                     outcome = await outcome
                 if spec.parts and hasattr(outcome, "__aiter__"):
@@ -86,6 +89,16 @@ class PriceMeter:
             return outcome
 
         return charged
+
+
+def _with_own_session(request: Message, ctx: Context) -> Message:
+    """Return a request with which one buyer cannot continue the conversation of another buyer."""
+    if not isinstance(request, Ask) or not request.session:
+        return request
+    own = Ask()
+    own.CopyFrom(request)  # A buyer in the same process may still have the original.
+    own.session = f"{ctx.sender}/{request.session}"
+    return own
 
 
 def refusal(ctx: Context, behavior: str, tariff: Tariff) -> Refused:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
+from dataclasses import replace
 from typing import Any, cast
 
 from .._lowlevel import is_hosted
@@ -37,9 +38,9 @@ def priced[T](*, call: int = 0, part: int = 0, byte: int = 0, credit: int = 20_0
     its buyer has left. The seller's `@tool` methods stay free, even if they call the priced method.
 
     A priced language model takes `Ask` and streams `Part` messages. Its own argument `price` is unrelated, and states
-    what the model costs the seller. ``Model(to=...)`` opens no tab, and is refused. A priced `Model` stores separate
-    sessions for each buyer. A `Hosted` agent does not, so its buyers should choose session names that others cannot
-    guess.
+    what the model costs the seller. ``Model(to=...)`` opens no tab, and is refused. Each buyer has its own sessions,
+    which the seller stores as ``BUYER/SESSION``. A priced method of your own receives `Ask.session` unchanged, so it
+    should open ``ctx.session(f"{ctx.sender}/{ask.session}")``.
 
     If the next part would raise a debt above `credit`, the seller pauses the call and asks for payment. Without a
     payment, the call fails with `Refused` after 15 s, and further calls fail after 2 s until the debt falls. The seller
@@ -71,7 +72,7 @@ def priced[T](*, call: int = 0, part: int = 0, byte: int = 0, credit: int = 20_0
 
     def mark(target: Any) -> Any:
         if isinstance(target, Agent):
-            return _price_agent(target, meter, tariff)
+            return _price_agent(target, replace(meter, private_sessions=True), tariff)
         if isinstance(target, Rpc):
             return cast("Rpc[Any, Any]", target).with_meter(meter)
         if not inspect.isfunction(target):
@@ -113,9 +114,8 @@ def _price_agent(agent: Agent, meter: PriceMeter, tariff: Tariff) -> Agent:
 
 async def chat(model: Any, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
     """Answer a question with a language model."""
-    name = ask.session and f"{ctx.sender}/{ask.session}"  # one buyer cannot continue another buyer's conversation
     async with (
-        ctx.session(name) as session,
+        ctx.session(ask.session) as session,
         aclosing(model.talk(session, ask.text, attachments=ask.attachments)) as parts,
     ):
         async for part in parts:

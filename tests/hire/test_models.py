@@ -99,3 +99,39 @@ async def test_a_copy_of_a_priced_agent_sells_without_its_original(make):
         seller.payments = EscrowPayments(account="takings")
         await bank.add(seller, name="poet")
         assert [each.agent for each in await listings(bank, Ask)] == ["poet"]
+
+
+def remembering_model():
+    return Model(lambda messages, tools: "known" if "diabetes" in str(messages) else "unknown")
+
+
+def remembering_agent():
+    from pydantic_ai import Agent
+    from pydantic_ai.models.function import FunctionModel
+
+    async def answer(messages, info):
+        yield "known" if "diabetes" in str(messages) else "unknown"
+
+    return Hosted(Agent(FunctionModel(stream_function=answer)))
+
+
+@pytest.mark.parametrize("make", [remembering_model, remembering_agent])
+async def test_buyers_have_separate_sessions(url, make):
+    async def ask(node, text, session):
+        (listing,) = await listings(node, Ask, to="doctor")
+        async with hire(node, listing, limit=100) as tab, tab.stream(Ask(text=text, session=session), Part) as answer:
+            return "".join([part.text async for part in answer])
+
+    async with (
+        Node(url, name="bank", agents=[EscrowLedger(issuer="bank")]) as bank,
+        Node(url, name="anna") as anna,
+        Node(url, name="bert") as bert,
+    ):
+        await fund(bank, anna)
+        await fund(bank, bert)
+        await EscrowClient(bank).open("doctor-opens", "doctor")
+        await bank.add(priced(call=5)(make()), name="doctor")
+        await ask(anna, "I have diabetes.", "main")
+        assert await ask(bert, "And me?", "main") == "unknown"
+        assert await ask(bert, "And me?", "anna/main") == "unknown"
+        assert await ask(anna, "And me?", "main") == "known"
