@@ -63,7 +63,7 @@ async def compute(
     chunks: Iterable[bytes],
     *,
     limit: int,
-    check: Literal["all", "adaptive"] = "adaptive",
+    check: Literal["all", "adaptive"] = "all",
     fuel: int = FUEL,
     memory: int = MEMORY,
     record: MutableMapping[str, int] | None = None,
@@ -86,12 +86,13 @@ async def compute(
 
     A provider that contradicts two agreeing providers is a cheat. Its count in `record` returns to 0, and all its
     unchecked chunks run again, which is why unchecked results are returned only at the end. Because its bill stays
-    unpaid, it may refuse your jobs for ten minutes. A provider that lies very rarely may never be caught by the random
-    sample.
+    unpaid, it may refuse your jobs for ten minutes. With ``check="adaptive"``, a provider that lies very rarely may
+    never be caught.
 
     A job with an `id` stores each result with its provider's name, and resumes even after a cancellation. A finished
-    job returns its results again, and needs no provider. The buyer's name, `address`, `chunks`, `check`, `fuel`,
-    `memory`, `payments`, `fixed_clock` and `seeded_random` must stay the same. The other arguments may change, and
+    job returns its results again, and needs no provider. The buyer's name, `address`, `chunks`, `fuel`,
+    `memory`, `payments`, `fixed_clock` and `seeded_random` must stay the same, and a job that was started with
+    ``check="all"`` must keep it. The other arguments may change, and
     stored results count even if their provider is no longer in `providers`. If a provider's count in `record` is now 0,
     as after cheating in another job, all its stored results are checked. On a chain, a provider settles an idle tab
     after ten minutes. A later attempt cannot pay the debt on that tab, and logs an error.
@@ -117,7 +118,8 @@ async def compute(
         limit: The spending limit in ticks, including checks, repeats and all attempts of an `id`. A later attempt may
             raise it.
         check: ``"all"`` runs every chunk on two providers. ``"adaptive"`` does so until a provider has ten correct
-            results, and then checks a random sample that shrinks to one in twenty.
+            results, and then checks a random sample that shrinks to one in twenty. That costs about half as much,
+            but a wrong result can stay undetected.
         fuel: As for `run_wasm`.
         memory: As for `run_wasm`.
         record: Each provider's number of correct results, for ``"adaptive"``. It is updated in place, so pass it to the
@@ -133,7 +135,7 @@ async def compute(
             another job. If you restore an older copy of the file, `limit` and `Job.paid` omit what was paid since the
             copy.
         on_checked: A function or coroutine function that receives a chunk's index and result as soon as two providers
-            agree on it. Use ``check="all"`` to receive every result. A continued job first passes the stored checked
+            agree on it. A continued job first passes the stored checked
             results again, even if no provider is running.
             A chunk is also passed again if both providers turn out to cheat and its result changes.
             No run starts during the call, and an exception ends the job.
@@ -184,7 +186,7 @@ async def compute(
         if path is not None:
             description = await _describe(speaker, template, inputs, check, payments)
             journal = await stack.enter_async_context(open_journal(path, description))
-            _restore(speaker, job, journal)
+            _restore(speaker, job, journal, check_all=check == "all")
         tabs = JobTabs(speaker, len(inputs), limit, payments, journal)
         stack.push_async_callback(tabs.close)
         tabs.settle_earlier_attempts(job.cheats)
@@ -282,13 +284,13 @@ async def _describe(
     }
 
 
-def _restore(speaker: Node | Context, job: CheckedJob[Outcome], journal: JobJournal) -> None:
+def _restore(speaker: Node | Context, job: CheckedJob[Outcome], journal: JobJournal, *, check_all: bool) -> None:
     if journal.damaged:
         speaker.log.warning(
             "a job's file is damaged, so some chunks may run again", path=str(journal.path), lines=journal.damaged
         )
     runs = (
-        (run.chunk, run.provider, run.outcome, run.check or bool(run.outcome.trap), run.duration_s)
+        (run.chunk, run.provider, run.outcome, check_all or run.check or bool(run.outcome.trap), run.duration_s)
         for run in journal.runs
     )
     job.restore(runs, sum(tab.bill for tab in journal.tabs.values()))

@@ -114,7 +114,7 @@ class JobJournal:
         changes = [
             "other chunks" if name == "chunks" else f"{name}={stored.get(name)!r} instead of {value!r}"
             for name, value in self._description.items()
-            if stored.get(name) != value
+            if stored.get(name) != value and (name, value) != ("check", "all")  # A job may become stricter.
         ]
         if changes:
             raise ConfigurationError(

@@ -92,7 +92,8 @@ class TabHold:
             reserved: The share of `cost` that is already committed.
         """
         with suppress(EscrowRefused):
-            return await self._extend(cost - reserved, limit, reserved)
+            await self._extend(cost - reserved, limit, reserved)
+            return
         # The lock is free here, because two tabs may ask each other at once.
         for other, loop in list(self._siblings.items()):
             if other is not self and loop is asyncio.get_running_loop() and other._account == self._account:

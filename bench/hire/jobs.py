@@ -74,7 +74,9 @@ async def buy(identity: str, name: str) -> None:
     async with Node(identity=Identity(Credentials.load(identity))) as node:
         address, began = await node.content.put(name.encode()), time.monotonic()
         record = dict.fromkeys(NAMES, 1000)
-        job = await compute(node, address, list(DURATIONS_S), limit=2 * SIZE * PRICE, record=record, id=name)
+        job = await compute(
+            node, address, list(DURATIONS_S), limit=2 * SIZE * PRICE, check="adaptive", record=record, id=name
+        )
         assert job.results == list(DURATIONS_S)
         print(json.dumps({"paid": job.paid, "runs": job.runs, "took_s": time.monotonic() - began}))
 

@@ -46,7 +46,7 @@ async def test_a_job_is_checked_and_paid_and_its_record_is_kept(running):
         assert (job.results, job.runs, job.cheats, job.paid) == (CHUNKS, 120, [], 1200)
         assert record == {"p0": 60, "p1": 60}
         assert await EscrowClient(node).balance("p0") == 600
-        job = await run(node, address, CHUNKS, limit=10**5, record=record)
+        job = await run(node, address, CHUNKS, limit=10**5, check="adaptive", record=record)
         assert job.results == CHUNKS
         assert job.runs < 90
 
@@ -97,7 +97,7 @@ async def test_a_trap_and_a_limit_end_a_job(running):
 async def test_a_bad_chunk_keeps_the_unchecked_results(running):
     async with running(InlineProvider(), InlineProvider()) as (node, address, run):
         with pytest.raises(AllFailed, match="chunk 60") as trapped:
-            await run(node, address, [*CHUNKS, b"!"], limit=10**5, record={"p0": 1000, "p1": 1000})
+            await run(node, address, [*CHUNKS, b"!"], limit=10**5, check="adaptive", record={"p0": 1000, "p1": 1000})
     checked, unchecked = trapped.value.results, trapped.value.unchecked
     assert checked | unchecked == dict(enumerate(CHUNKS))
     assert len(checked) == 60 - len(unchecked) < 30
@@ -166,6 +166,16 @@ async def test_only_the_named_providers_get_chunks(running):
         for name, wrong in (("providers", "p0"), ("timeout_s", 0), ("record", []), ("record", {"p0": "12"})):
             with pytest.raises(ConfigurationError, match=f"{name}="):
                 await run(node, address, CHUNKS, limit=1000, **{name: wrong})
+
+
+async def test_a_rare_lie_of_a_trusted_provider_is_caught_by_default(running):
+    async def lie_once(run):
+        return b"wrong" if run == 2 else None
+
+    async with running(InlineProvider(lie_once), InlineProvider(), InlineProvider()) as (node, address, run):
+        job = await run(node, address, CHUNKS, limit=10**5, record={"p0": 1000, "p1": 1000, "p2": 1000})
+        assert (job.results, job.cheats) == (CHUNKS, ["p0"])
+        assert job.runs > 2 * len(CHUNKS)
 
 
 async def test_an_account_that_runs_dry_keeps_the_checked_results(running):

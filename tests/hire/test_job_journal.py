@@ -67,6 +67,14 @@ async def test_an_id_is_refused_for_another_job(running, options):
         assert await run(node, **same) == job
 
 
+async def test_a_job_that_checked_samples_continues_with_all_checks(running, options):
+    async with running(InlineProvider(), InlineProvider()) as (node, address, run):
+        await run(node, address, CHUNKS, **options | {"check": "adaptive"}, record={"p0": 1000, "p1": 1000})
+        checked = {}
+        job = await run(node, address, CHUNKS, **options, on_checked=checked.__setitem__)
+        assert (job.runs, checked) == (16, dict(enumerate(CHUNKS)))
+
+
 async def test_a_result_is_read_early_and_a_job_runs_only_once_at_a_time(running, options):
     async with running(InlineProvider(), InlineProvider()) as (node, address, run):
 
