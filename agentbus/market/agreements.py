@@ -219,6 +219,11 @@ class Agreement:
     hold has expired. If the usage is not paid by `settle_until_s` and there is an arbiter, the provider is instructed
     to open a dispute. To avoid a needless dispute, pass `Paid` as soon as the payment is in the ledger.
 
+    With an arbiter, a payment for fewer units than agreed leaves the rest held, so that the provider can dispute it.
+    The provider should pass `Paid` only after it has checked the amount, and is then instructed to release the rest. In
+    case it never does, the buyer is instructed to take the rest back when the hold has expired. The ledger refuses the
+    second of these two instructions with `Reason.ENDED`.
+
     `agentbus.market.encode` and `agentbus.market.decode` convert the events to and from protobuf messages.
 
     Args:
@@ -249,6 +254,7 @@ class Agreement:
         self._escrowed_s: float | None = None
         self._confirmed = False  # the payment is in the ledger
         self._overdue = False  # no payment was seen by `settle_until_s`
+        self._rest_is_held = False  # the settlement leaves money in the hold, which the buyer may have to take back
 
     @property
     def hold(self) -> str:
@@ -275,6 +281,8 @@ class Agreement:
                 return self.demand.settle_until_s
             case S.SETTLED if self.demand.arbiter and self.paid and not (self._confirmed or self._overdue):
                 return self.demand.settle_until_s
+            case S.SETTLED if self._rest_is_held:
+                return self.demand.settle_until_s + GRACE_S
             case _:
                 return None
 
@@ -305,8 +313,7 @@ class Agreement:
             case Ruling():
                 return effects + self._rule(event)
             case Paid():
-                self._confirmed = True
-                return effects
+                return effects + self._confirm_payment()
 
     # -- before the work -------------------------------------------------------------------------------------------
 
@@ -367,9 +374,17 @@ class Agreement:
         if self.state is not S.USED or self.usage is None:
             return [self._late(self.demand.buyer, "there is nothing to pay")]
         self.paid = self._price(self.usage.units)
+        self._rest_is_held = bool(self.demand.arbiter) and 0 < self.paid < self.escrow
         command = Settle(hold=self.hold, amount=self.paid) if self.paid else Refund(hold=self.hold)
         by = self.demand.buyer if self.paid else self.usage.provider
         return [self._to(S.SETTLED), Instruct(by=by, transaction=f"{self.demand.id}-settle", command=command)]
+
+    def _confirm_payment(self) -> list[AgreementEffect]:
+        is_first, self._confirmed = not self._confirmed, True
+        if not (is_first and self.state is S.SETTLED and self._rest_is_held and self.accepted is not None):
+            return []
+        command = Refund(hold=self.hold)
+        return [Instruct(by=self.accepted.provider, transaction=f"{self.demand.id}-accept", command=command)]
 
     def _contest(self, contest: Contest) -> list[AgreementEffect]:
         if contest.by not in (self.demand.buyer, self.accepted.provider if self.accepted else ""):
@@ -395,7 +410,7 @@ class Agreement:
         if (wrong := self._wrong_units(self.demand.arbiter, ruling.units, used)) is not None:
             return [wrong]
         self.paid = self._price(ruling.units)
-        command = Resolve(hold=self.hold, amount=self.paid)
+        command = Resolve(hold=self.hold, amount=self.paid, includes_paid=True)
         by = self.demand.arbiter
         return [self._to(S.RESOLVED), Instruct(by=by, transaction=f"{self.demand.id}-resolve", command=command)]
 
@@ -407,19 +422,24 @@ class Agreement:
             return []
         if self.accepted is None:
             return [self._to(S.EXPIRED)]
-        if self.state is S.SETTLED:  # approved, but perhaps not paid: if it was, the ledger refuses the dispute
+        if self.state is S.SETTLED and (self._confirmed or self._overdue):
+            self._rest_is_held = False
+            return [self._refund(now)]
+        if self.state is S.SETTLED:  # approved, but perhaps not paid: if it was paid in full, the ledger refuses this
             self._overdue = True
             return [self._dispute(self.accepted.provider)]
         if self.state is S.USED and self.demand.arbiter:
             return self._contest(Contest(demand=self.demand.id, by=self.accepted.provider, reason="not paid in time"))
+        return [self._to(S.EXPIRED), self._refund(now)]
+
+    def _refund(self, now: float) -> Instruct:
         made_s = now if self._escrowed_s is None else self._escrowed_s  # an upper bound
-        refund = Instruct(
+        return Instruct(
             by=self.demand.buyer,
             transaction=f"{self.demand.id}-refund",
             command=Refund(hold=self.hold),
             not_before_s=made_s + self._hold_for_s,
         )
-        return [self._to(S.EXPIRED), refund]
 
     @property
     def _unused(self) -> bool:

@@ -8,7 +8,7 @@ from random import Random
 
 from agentbus import Agent, Context, on, on_start
 from agentbus.market import EscrowClient, Tick, Value, decode, encode
-from agentbus.market.agreements import Acceptance, Agreement, Demand, Escrowed, Offer, Paid, Usage
+from agentbus.market.agreements import Acceptance, Agreement, Demand, Escrowed, Instruct, Offer, Paid, Usage
 from agentbus.wire.v1 import market_pb2 as words
 
 from .cast import ARBITER, BUYERS, Clock, Provider
@@ -104,7 +104,12 @@ class Seller(Agent):
         """Handle the buyer's notice that the ledger has settled the payment."""
         self._tell(decode(message))
         if (deal := self._deals.get(message.demand)) is not None:
-            deal.handle(Paid(demand=message.demand), self._clock())
+            escrow = EscrowClient(ctx, self._ledger)
+            if (held := await escrow.held(deal.hold)) is None or held.paid < deal.paid:
+                return
+            for effect in deal.handle(Paid(demand=message.demand), self._clock()):
+                if isinstance(effect, Instruct) and effect.by == ctx.me:  # release what was not used
+                    await escrow.do(effect.transaction, effect.command)
 
     @on(words.Contest)
     async def accused(self, message: words.Contest, ctx: Context) -> None:

@@ -81,7 +81,7 @@ def test_what_an_escrow_ledger_did_is_logged(tmp_path: Path, capsys: pytest.Capt
         await anna.open("open-anna", "anna")
         await bert.open("open-bert", "bert")
         await bank.transfer("fund", "bank", "anna", 100)
-        await anna.hold("job", "anna", "bert", 40, for_s=60, arbiter="judge")
+        await anna.hold("job", "anna", "bert", 40, for_s=60)
         await anna.settle("paid", "job", 30)
         await anna.hold("other", "anna", "bert", 40, for_s=60, arbiter="judge")
         await bert.dispute("contested", "other")

@@ -103,7 +103,11 @@ def test_from_a_demand_to_its_payment() -> None:
     command = Settle(hold="job-7-hold", amount=24)
     assert settle == Instruct(by="buyer", transaction="job-7-settle", command=command)
     assert agreement.next_deadline() == 200.0, "the ledger may not have paid by then"
-    assert told(agreement, Paid(demand="job-7"), now=61.0) == []
+    accept = Instruct(by="fast", transaction="job-7-accept", command=Refund(hold="job-7-hold"))
+    assert told(agreement, Paid(demand="job-7"), now=61.0) == [accept]
+    assert told(agreement, Paid(demand="job-7"), now=62.0) == []
+    (refund,) = told(agreement, Tick(), now=200.0 + GRACE_S)
+    assert (refund.by, refund.command) == ("buyer", Refund(hold="job-7-hold")), "the provider may never accept"
     assert agreement.next_deadline() is None
 
 
@@ -113,7 +117,7 @@ def test_what_is_approved_and_not_paid_in_time_is_disputed_by_the_provider() -> 
     assert told(agreement, Tick(), now=199.0) == []
     (dispute,) = told(agreement, Tick(), now=200.0)
     assert (dispute.by, dispute.command) == ("fast", Dispute(hold="job-7-hold"))
-    assert agreement.next_deadline() is None
+    assert agreement.next_deadline() == 200.0 + GRACE_S
 
 
 def test_usage_that_is_heard_a_moment_late_counts() -> None:
@@ -170,7 +174,7 @@ def test_a_dispute_is_decided_by_the_arbiter(by: str) -> None:
     assert reasons(told(agreement, Approval(demand="job-7"), now=70.0)) == [Reason.TOO_LATE]
     moved, resolve = told(agreement, Ruling(demand="job-7", units=2), now=1_000.0)
     assert (moved, agreement.paid) == (Moved(S.RESOLVED), 8)
-    command = Resolve(hold="job-7-hold", amount=8)
+    command = Resolve(hold="job-7-hold", amount=8, includes_paid=True)
     assert resolve == Instruct(by="judge", transaction="job-7-resolve", command=command)
 
 

@@ -114,17 +114,17 @@ class EscrowClient:
         *,
         for_s: float,
         arbiter: str = "",
-        disputable: bool = False,
+        disputable: bool | None = None,
     ) -> Receipt:
         """Set money aside for the payee. See `Hold`."""
         with suppress(TypeError, ValueError):  # an invalid value is refused later, with its name
             for_s = float(for_s)
-        hold = Hold(payer=payer, payee=payee, amount=amount, for_s=for_s, arbiter=arbiter, disputable=bool(disputable))
+        hold = Hold(payer=payer, payee=payee, amount=amount, for_s=for_s, arbiter=arbiter, disputable=disputable)
         receipt = await self.do(transaction, hold)
         if disputable and isinstance(receipt.command, Hold) and not receipt.command.disputable:
             raise SchemaMismatch(
                 f"hold {transaction!r} was created, but the ledger reports that it is not disputable. Do not rely on "
-                "this hold, and check the nodes that host the ledger"
+                "this hold, and use a new id for a disputable hold"
             )
         return receipt
 

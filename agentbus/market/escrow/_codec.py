@@ -298,7 +298,7 @@ def _write_command(request: EscrowRequest, command: Command) -> None:
             request.open.CopyFrom(EscrowOpen(account=account))
         case Hold(payer=payer, payee=payee, amount=amount, for_s=for_s, arbiter=arbiter):
             hold = EscrowHold(payer=payer, payee=payee, amount=amount, for_s=for_s, arbiter=arbiter)
-            hold.disputable = command.disputable
+            hold.disputable = bool(command.disputable)
             request.hold.CopyFrom(hold)
         case Settle(hold=name, amount=amount):
             request.settle.CopyFrom(EscrowSettle(hold=name, amount=amount))
@@ -307,7 +307,7 @@ def _write_command(request: EscrowRequest, command: Command) -> None:
         case Dispute(hold=name):
             request.dispute.CopyFrom(EscrowDispute(hold=name))
         case Resolve(hold=name, amount=amount):
-            request.resolve.CopyFrom(EscrowResolve(hold=name, amount=amount))
+            request.resolve.CopyFrom(EscrowResolve(hold=name, amount=amount, includes_paid=bool(command.includes_paid)))
         case Reserve():
             request.reserve.CopyFrom(EscrowReserve(**asdict(command)))
         case Collect(hold=name, total=total, proof=proof, release=release):
@@ -338,7 +338,8 @@ def _read_command(request: EscrowRequest) -> Command | None:
         case "dispute":
             return Dispute(hold=request.dispute.hold)
         case "resolve":
-            return Resolve(hold=request.resolve.hold, amount=request.resolve.amount)
+            asked = request.resolve
+            return Resolve(hold=asked.hold, amount=asked.amount, includes_paid=asked.includes_paid)
         case "reserve":
             asked = request.reserve
             return Reserve(

@@ -419,7 +419,10 @@ class LedgerMachine:
 
 def _again(before: Record, submit: Submit) -> Receipt | Refusal:
     """Answer a repeated transaction id with the original receipt, or refuse it if the command differs."""
-    if isinstance(before, Receipt) and (before.by, before.command) == (submit.by, submit.command):
+    same = [submit.command]
+    if isinstance(submit.command, Hold):  # A hold with an arbiter that was stored before format 8 may be ordinary.
+        same.append(replace(submit.command, disputable=False))
+    if isinstance(before, Receipt) and before.by == submit.by and before.command in same:
         return before
     party, name = submit.transaction, repr(submit.transaction)
     if isinstance(before, Damaged):

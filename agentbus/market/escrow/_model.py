@@ -106,7 +106,8 @@ class Hold:
         for_s: The time until the hold expires (see `Refund`).
         arbiter: the agent that decides a dispute. Without one, disputes are impossible.
         disputable: Whether the rest of a partly settled hold stays held until it expires or the payee accepts.
-            Otherwise, any settlement ends the hold.
+            Otherwise, any settlement ends the hold, however low it is. By default, a hold with an arbiter is
+            disputable.
     """
 
     payer: str
@@ -114,9 +115,10 @@ class Hold:
     amount: int
     for_s: float
     arbiter: str = ""
-    disputable: bool = False
+    disputable: bool | None = None
 
     def __post_init__(self) -> None:
+        object.__setattr__(self, "disputable", bool(self.arbiter if self.disputable is None else self.disputable))
         settle_whole(self, "amount")
         if type(self.for_s) is not float and (for_s := real(self.for_s)) is not None:
             object.__setattr__(self, "for_s", for_s)
@@ -164,10 +166,14 @@ class Resolve:
 
     Only the hold's arbiter may send this command, so that neither party can bypass the arbiter. Money that was already
     paid cannot be taken back.
+
+    Attributes:
+        includes_paid: Whether `amount` includes what the payee has already received from the hold.
     """
 
     hold: str
     amount: int
+    includes_paid: bool = False
 
     def __post_init__(self) -> None:
         settle_whole(self, "amount")

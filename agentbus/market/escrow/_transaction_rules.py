@@ -129,7 +129,7 @@ def _hold(command: Hold, transaction: str, by: str, find: Find, now: float) -> P
         amount=command.amount,
         expires_s=now + command.for_s,
         arbiter=command.arbiter,
-        disputable=command.disputable,
+        disputable=bool(command.disputable),
     )
     entries = (Entry(payer.name, -held.amount), Entry(hold_account(held.id), held.amount))
     return Posting(entries, {**_moved(payer, -held.amount), hold_key(held.id): held})
@@ -221,6 +221,8 @@ def _end(command: Settle | Refund | Resolve, transaction: str, by: str, find: Fi
             _refundable(held, by, payer, payee, now)
         case Resolve():
             paid, state = command.amount, HoldState.RESOLVED
+            if command.includes_paid:
+                paid = max(0, paid - held.paid)
             if by != held.arbiter:
                 raise _CommandRefused(
                     held.id, Reason.NOT_YOURS, f"the arbiter of hold {held.id!r} is {held.arbiter or 'none'!r}"

@@ -24,15 +24,15 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1d\x61gentbus/wire/v1/escrow.proto\x12\x10\x61gentbus.wire.v1\"\x85\x04\n\rEscrowRequest\x12\x0e\n\x06ledger\x18\x01 \x01(\t\x12\x13\n\x0btransaction\x18\x02 \x01(\t\x12,\n\x04open\x18\x03 \x01(\x0b\x32\x1c.agentbus.wire.v1.EscrowOpenH\x00\x12\x34\n\x08transfer\x18\x04 \x01(\x0b\x32 .agentbus.wire.v1.EscrowTransferH\x00\x12,\n\x04hold\x18\x05 \x01(\x0b\x32\x1c.agentbus.wire.v1.EscrowHoldH\x00\x12\x30\n\x06settle\x18\x06 \x01(\x0b\x32\x1e.agentbus.wire.v1.EscrowSettleH\x00\x12\x30\n\x06refund\x18\x07 \x01(\x0b\x32\x1e.agentbus.wire.v1.EscrowRefundH\x00\x12\x32\n\x07\x64ispute\x18\x08 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowDisputeH\x00\x12\x32\n\x07resolve\x18\t \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowResolveH\x00\x12\x32\n\x07reserve\x18\n \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowReserveH\x00\x12\x32\n\x07\x63ollect\x18\x0b \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowCollectH\x00\x42\t\n\x07\x63ommand\"\x1d\n\nEscrowOpen\x12\x0f\n\x07\x61\x63\x63ount\x18\x01 \x01(\t\">\n\x0e\x45scrowTransfer\x12\r\n\x05payer\x18\x01 \x01(\t\x12\r\n\x05payee\x18\x02 \x01(\t\x12\x0e\n\x06\x61mount\x18\x03 \x01(\x03\"n\n\nEscrowHold\x12\r\n\x05payer\x18\x01 \x01(\t\x12\r\n\x05payee\x18\x02 \x01(\t\x12\x0e\n\x06\x61mount\x18\x03 \x01(\x03\x12\r\n\x05\x66or_s\x18\x04 \x01(\x01\x12\x0f\n\x07\x61rbiter\x18\x05 \x01(\t\x12\x12\n\ndisputable\x18\x06 \x01(\x08\",\n\x0c\x45scrowSettle\x12\x0c\n\x04hold\x18\x01 \x01(\t\x12\x0e\n\x06\x61mount\x18\x02 \x01(\x03\"\x1c\n\x0c\x45scrowRefund\x12\x0c\n\x04hold\x18\x01 \x01(\t\"\x1d\n\rEscrowDispute\x12\x0c\n\x04hold\x18\x01 \x01(\t\"-\n\rEscrowResolve\x12\x0c\n\x04hold\x18\x01 \x01(\t\x12\x0e\n\x06\x61mount\x18\x02 \x01(\x03\"m\n\rEscrowReserve\x12\x0c\n\x04hold\x18\x01 \x01(\t\x12\r\n\x05payer\x18\x02 \x01(\t\x12\r\n\x05payee\x18\x03 \x01(\t\x12\r\n\x05total\x18\x04 \x01(\x03\x12\x11\n\tcollector\x18\x05 \x01(\t\x12\x0e\n\x06\x61nchor\x18\x06 \x01(\x0c\"L\n\rEscrowCollect\x12\x0c\n\x04hold\x18\x01 \x01(\t\x12\r\n\x05total\x18\x02 \x01(\x03\x12\r\n\x05proof\x18\x03 \x01(\x0c\x12\x0f\n\x07release\x18\x04 \x01(\x08\"\xb0\x01\n\x0b\x45scrowReply\x12\x32\n\x07receipt\x18\x01 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowReceiptH\x00\x12\x32\n\x07refusal\x18\x02 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowRefusalH\x00\x12.\n\x05\x61gain\x18\x03 \x01(\x0b\x32\x1d.agentbus.wire.v1.EscrowAgainH\x00\x42\t\n\x07outcome\"*\n\x0b\x45scrowAgain\x12\x0e\n\x06writer\x18\x01 \x01(\t\x12\x0b\n\x03why\x18\x02 \x01(\t\"<\n\rEscrowRefusal\x12\r\n\x05party\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0c\n\x04text\x18\x03 \x01(\t\"\x9a\x01\n\rEscrowReceipt\x12\x30\n\x07request\x18\x01 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowRequest\x12\n\n\x02\x62y\x18\x02 \x01(\t\x12.\n\x07\x65ntries\x18\x03 \x03(\x0b\x32\x1d.agentbus.wire.v1.EscrowEntry\x12\x0c\n\x04\x61t_s\x18\x04 \x01(\x01\x12\r\n\x05token\x18\x05 \x01(\x04\".\n\x0b\x45scrowEntry\x12\x0f\n\x07\x61\x63\x63ount\x18\x01 \x01(\t\x12\x0e\n\x06\x61mount\x18\x02 \x01(\x03\"M\n\rEscrowAccount\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05owner\x18\x02 \x01(\t\x12\x0f\n\x07\x62\x61lance\x18\x03 \x01(\x03\x12\x0e\n\x06issuer\x18\x04 \x01(\x08\"\xf3\x01\n\nEscrowHeld\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05payer\x18\x02 \x01(\t\x12\r\n\x05payee\x18\x03 \x01(\t\x12\x0e\n\x06\x61mount\x18\x04 \x01(\x03\x12\x11\n\texpires_s\x18\x05 \x01(\x01\x12\x0f\n\x07\x61rbiter\x18\x06 \x01(\t\x12\x30\n\x05state\x18\x07 \x01(\x0e\x32!.agentbus.wire.v1.EscrowHoldState\x12\x0c\n\x04paid\x18\x08 \x01(\x03\x12\x10\n\x08\x65nded_by\x18\t \x01(\t\x12\x12\n\ndisputable\x18\n \x01(\x08\x12\x11\n\tcollector\x18\x0b \x01(\t\x12\x0e\n\x06\x61nchor\x18\x0c \x01(\x0c\"b\n\nEscrowHead\x12\r\n\x05token\x18\x01 \x01(\x04\x12\x0e\n\x06writer\x18\x02 \x01(\t\x12\x0e\n\x06issuer\x18\x03 \x01(\t\x12\x0f\n\x07\x62\x61tches\x18\x04 \x01(\x04\x12\x14\n\x0ctransactions\x18\x05 \x01(\x04\"%\n\x13\x45scrowWriterRequest\x12\x0e\n\x06ledger\x18\x01 \x01(\t\"2\n\x11\x45scrowWriterReply\x12\x0e\n\x06writer\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\"_\n\x0b\x45scrowQuery\x12\x0e\n\x06ledger\x18\x01 \x01(\t\x12\x11\n\x07\x61\x63\x63ount\x18\x02 \x01(\tH\x00\x12\x0e\n\x04hold\x18\x03 \x01(\tH\x00\x12\x15\n\x0btransaction\x18\x04 \x01(\tH\x00\x42\x06\n\x04what\"\xad\x01\n\x0c\x45scrowAnswer\x12\x32\n\x07\x61\x63\x63ount\x18\x01 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowAccountH\x00\x12,\n\x04hold\x18\x02 \x01(\x0b\x32\x1c.agentbus.wire.v1.EscrowHeldH\x00\x12\x32\n\x07receipt\x18\x03 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowReceiptH\x00\x42\x07\n\x05\x66ound*\xa1\x02\n\x0f\x45scrowHoldState\x12!\n\x1d\x45SCROW_HOLD_STATE_UNSPECIFIED\x10\x00\x12\x1a\n\x16\x45SCROW_HOLD_STATE_OPEN\x10\x01\x12\x1e\n\x1a\x45SCROW_HOLD_STATE_DISPUTED\x10\x02\x12\x1d\n\x19\x45SCROW_HOLD_STATE_SETTLED\x10\x03\x12\x1e\n\x1a\x45SCROW_HOLD_STATE_REFUNDED\x10\x04\x12\x1e\n\x1a\x45SCROW_HOLD_STATE_RESOLVED\x10\x05\x12%\n!ESCROW_HOLD_STATE_DISPUTABLE_OPEN\x10\x06\x12)\n%ESCROW_HOLD_STATE_DISPUTABLE_DISPUTED\x10\x07\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1d\x61gentbus/wire/v1/escrow.proto\x12\x10\x61gentbus.wire.v1\"\x85\x04\n\rEscrowRequest\x12\x0e\n\x06ledger\x18\x01 \x01(\t\x12\x13\n\x0btransaction\x18\x02 \x01(\t\x12,\n\x04open\x18\x03 \x01(\x0b\x32\x1c.agentbus.wire.v1.EscrowOpenH\x00\x12\x34\n\x08transfer\x18\x04 \x01(\x0b\x32 .agentbus.wire.v1.EscrowTransferH\x00\x12,\n\x04hold\x18\x05 \x01(\x0b\x32\x1c.agentbus.wire.v1.EscrowHoldH\x00\x12\x30\n\x06settle\x18\x06 \x01(\x0b\x32\x1e.agentbus.wire.v1.EscrowSettleH\x00\x12\x30\n\x06refund\x18\x07 \x01(\x0b\x32\x1e.agentbus.wire.v1.EscrowRefundH\x00\x12\x32\n\x07\x64ispute\x18\x08 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowDisputeH\x00\x12\x32\n\x07resolve\x18\t \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowResolveH\x00\x12\x32\n\x07reserve\x18\n \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowReserveH\x00\x12\x32\n\x07\x63ollect\x18\x0b \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowCollectH\x00\x42\t\n\x07\x63ommand\"\x1d\n\nEscrowOpen\x12\x0f\n\x07\x61\x63\x63ount\x18\x01 \x01(\t\">\n\x0e\x45scrowTransfer\x12\r\n\x05payer\x18\x01 \x01(\t\x12\r\n\x05payee\x18\x02 \x01(\t\x12\x0e\n\x06\x61mount\x18\x03 \x01(\x03\"n\n\nEscrowHold\x12\r\n\x05payer\x18\x01 \x01(\t\x12\r\n\x05payee\x18\x02 \x01(\t\x12\x0e\n\x06\x61mount\x18\x03 \x01(\x03\x12\r\n\x05\x66or_s\x18\x04 \x01(\x01\x12\x0f\n\x07\x61rbiter\x18\x05 \x01(\t\x12\x12\n\ndisputable\x18\x06 \x01(\x08\",\n\x0c\x45scrowSettle\x12\x0c\n\x04hold\x18\x01 \x01(\t\x12\x0e\n\x06\x61mount\x18\x02 \x01(\x03\"\x1c\n\x0c\x45scrowRefund\x12\x0c\n\x04hold\x18\x01 \x01(\t\"\x1d\n\rEscrowDispute\x12\x0c\n\x04hold\x18\x01 \x01(\t\"D\n\rEscrowResolve\x12\x0c\n\x04hold\x18\x01 \x01(\t\x12\x0e\n\x06\x61mount\x18\x02 \x01(\x03\x12\x15\n\rincludes_paid\x18\x03 \x01(\x08\"m\n\rEscrowReserve\x12\x0c\n\x04hold\x18\x01 \x01(\t\x12\r\n\x05payer\x18\x02 \x01(\t\x12\r\n\x05payee\x18\x03 \x01(\t\x12\r\n\x05total\x18\x04 \x01(\x03\x12\x11\n\tcollector\x18\x05 \x01(\t\x12\x0e\n\x06\x61nchor\x18\x06 \x01(\x0c\"L\n\rEscrowCollect\x12\x0c\n\x04hold\x18\x01 \x01(\t\x12\r\n\x05total\x18\x02 \x01(\x03\x12\r\n\x05proof\x18\x03 \x01(\x0c\x12\x0f\n\x07release\x18\x04 \x01(\x08\"\xb0\x01\n\x0b\x45scrowReply\x12\x32\n\x07receipt\x18\x01 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowReceiptH\x00\x12\x32\n\x07refusal\x18\x02 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowRefusalH\x00\x12.\n\x05\x61gain\x18\x03 \x01(\x0b\x32\x1d.agentbus.wire.v1.EscrowAgainH\x00\x42\t\n\x07outcome\"*\n\x0b\x45scrowAgain\x12\x0e\n\x06writer\x18\x01 \x01(\t\x12\x0b\n\x03why\x18\x02 \x01(\t\"<\n\rEscrowRefusal\x12\r\n\x05party\x18\x01 \x01(\t\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0c\n\x04text\x18\x03 \x01(\t\"\x9a\x01\n\rEscrowReceipt\x12\x30\n\x07request\x18\x01 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowRequest\x12\n\n\x02\x62y\x18\x02 \x01(\t\x12.\n\x07\x65ntries\x18\x03 \x03(\x0b\x32\x1d.agentbus.wire.v1.EscrowEntry\x12\x0c\n\x04\x61t_s\x18\x04 \x01(\x01\x12\r\n\x05token\x18\x05 \x01(\x04\".\n\x0b\x45scrowEntry\x12\x0f\n\x07\x61\x63\x63ount\x18\x01 \x01(\t\x12\x0e\n\x06\x61mount\x18\x02 \x01(\x03\"M\n\rEscrowAccount\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05owner\x18\x02 \x01(\t\x12\x0f\n\x07\x62\x61lance\x18\x03 \x01(\x03\x12\x0e\n\x06issuer\x18\x04 \x01(\x08\"\xf3\x01\n\nEscrowHeld\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05payer\x18\x02 \x01(\t\x12\r\n\x05payee\x18\x03 \x01(\t\x12\x0e\n\x06\x61mount\x18\x04 \x01(\x03\x12\x11\n\texpires_s\x18\x05 \x01(\x01\x12\x0f\n\x07\x61rbiter\x18\x06 \x01(\t\x12\x30\n\x05state\x18\x07 \x01(\x0e\x32!.agentbus.wire.v1.EscrowHoldState\x12\x0c\n\x04paid\x18\x08 \x01(\x03\x12\x10\n\x08\x65nded_by\x18\t \x01(\t\x12\x12\n\ndisputable\x18\n \x01(\x08\x12\x11\n\tcollector\x18\x0b \x01(\t\x12\x0e\n\x06\x61nchor\x18\x0c \x01(\x0c\"b\n\nEscrowHead\x12\r\n\x05token\x18\x01 \x01(\x04\x12\x0e\n\x06writer\x18\x02 \x01(\t\x12\x0e\n\x06issuer\x18\x03 \x01(\t\x12\x0f\n\x07\x62\x61tches\x18\x04 \x01(\x04\x12\x14\n\x0ctransactions\x18\x05 \x01(\x04\"%\n\x13\x45scrowWriterRequest\x12\x0e\n\x06ledger\x18\x01 \x01(\t\"2\n\x11\x45scrowWriterReply\x12\x0e\n\x06writer\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\"_\n\x0b\x45scrowQuery\x12\x0e\n\x06ledger\x18\x01 \x01(\t\x12\x11\n\x07\x61\x63\x63ount\x18\x02 \x01(\tH\x00\x12\x0e\n\x04hold\x18\x03 \x01(\tH\x00\x12\x15\n\x0btransaction\x18\x04 \x01(\tH\x00\x42\x06\n\x04what\"\xad\x01\n\x0c\x45scrowAnswer\x12\x32\n\x07\x61\x63\x63ount\x18\x01 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowAccountH\x00\x12,\n\x04hold\x18\x02 \x01(\x0b\x32\x1c.agentbus.wire.v1.EscrowHeldH\x00\x12\x32\n\x07receipt\x18\x03 \x01(\x0b\x32\x1f.agentbus.wire.v1.EscrowReceiptH\x00\x42\x07\n\x05\x66ound*\xa1\x02\n\x0f\x45scrowHoldState\x12!\n\x1d\x45SCROW_HOLD_STATE_UNSPECIFIED\x10\x00\x12\x1a\n\x16\x45SCROW_HOLD_STATE_OPEN\x10\x01\x12\x1e\n\x1a\x45SCROW_HOLD_STATE_DISPUTED\x10\x02\x12\x1d\n\x19\x45SCROW_HOLD_STATE_SETTLED\x10\x03\x12\x1e\n\x1a\x45SCROW_HOLD_STATE_REFUNDED\x10\x04\x12\x1e\n\x1a\x45SCROW_HOLD_STATE_RESOLVED\x10\x05\x12%\n!ESCROW_HOLD_STATE_DISPUTABLE_OPEN\x10\x06\x12)\n%ESCROW_HOLD_STATE_DISPUTABLE_DISPUTED\x10\x07\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.escrow_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ESCROWHOLDSTATE']._serialized_start=2401
-  _globals['_ESCROWHOLDSTATE']._serialized_end=2690
+  _globals['_ESCROWHOLDSTATE']._serialized_start=2424
+  _globals['_ESCROWHOLDSTATE']._serialized_end=2713
   _globals['_ESCROWREQUEST']._serialized_start=52
   _globals['_ESCROWREQUEST']._serialized_end=569
   _globals['_ESCROWOPEN']._serialized_start=571
@@ -48,33 +48,33 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ESCROWDISPUTE']._serialized_start=854
   _globals['_ESCROWDISPUTE']._serialized_end=883
   _globals['_ESCROWRESOLVE']._serialized_start=885
-  _globals['_ESCROWRESOLVE']._serialized_end=930
-  _globals['_ESCROWRESERVE']._serialized_start=932
-  _globals['_ESCROWRESERVE']._serialized_end=1041
-  _globals['_ESCROWCOLLECT']._serialized_start=1043
-  _globals['_ESCROWCOLLECT']._serialized_end=1119
-  _globals['_ESCROWREPLY']._serialized_start=1122
-  _globals['_ESCROWREPLY']._serialized_end=1298
-  _globals['_ESCROWAGAIN']._serialized_start=1300
-  _globals['_ESCROWAGAIN']._serialized_end=1342
-  _globals['_ESCROWREFUSAL']._serialized_start=1344
-  _globals['_ESCROWREFUSAL']._serialized_end=1404
-  _globals['_ESCROWRECEIPT']._serialized_start=1407
-  _globals['_ESCROWRECEIPT']._serialized_end=1561
-  _globals['_ESCROWENTRY']._serialized_start=1563
-  _globals['_ESCROWENTRY']._serialized_end=1609
-  _globals['_ESCROWACCOUNT']._serialized_start=1611
-  _globals['_ESCROWACCOUNT']._serialized_end=1688
-  _globals['_ESCROWHELD']._serialized_start=1691
-  _globals['_ESCROWHELD']._serialized_end=1934
-  _globals['_ESCROWHEAD']._serialized_start=1936
-  _globals['_ESCROWHEAD']._serialized_end=2034
-  _globals['_ESCROWWRITERREQUEST']._serialized_start=2036
-  _globals['_ESCROWWRITERREQUEST']._serialized_end=2073
-  _globals['_ESCROWWRITERREPLY']._serialized_start=2075
-  _globals['_ESCROWWRITERREPLY']._serialized_end=2125
-  _globals['_ESCROWQUERY']._serialized_start=2127
-  _globals['_ESCROWQUERY']._serialized_end=2222
-  _globals['_ESCROWANSWER']._serialized_start=2225
-  _globals['_ESCROWANSWER']._serialized_end=2398
+  _globals['_ESCROWRESOLVE']._serialized_end=953
+  _globals['_ESCROWRESERVE']._serialized_start=955
+  _globals['_ESCROWRESERVE']._serialized_end=1064
+  _globals['_ESCROWCOLLECT']._serialized_start=1066
+  _globals['_ESCROWCOLLECT']._serialized_end=1142
+  _globals['_ESCROWREPLY']._serialized_start=1145
+  _globals['_ESCROWREPLY']._serialized_end=1321
+  _globals['_ESCROWAGAIN']._serialized_start=1323
+  _globals['_ESCROWAGAIN']._serialized_end=1365
+  _globals['_ESCROWREFUSAL']._serialized_start=1367
+  _globals['_ESCROWREFUSAL']._serialized_end=1427
+  _globals['_ESCROWRECEIPT']._serialized_start=1430
+  _globals['_ESCROWRECEIPT']._serialized_end=1584
+  _globals['_ESCROWENTRY']._serialized_start=1586
+  _globals['_ESCROWENTRY']._serialized_end=1632
+  _globals['_ESCROWACCOUNT']._serialized_start=1634
+  _globals['_ESCROWACCOUNT']._serialized_end=1711
+  _globals['_ESCROWHELD']._serialized_start=1714
+  _globals['_ESCROWHELD']._serialized_end=1957
+  _globals['_ESCROWHEAD']._serialized_start=1959
+  _globals['_ESCROWHEAD']._serialized_end=2057
+  _globals['_ESCROWWRITERREQUEST']._serialized_start=2059
+  _globals['_ESCROWWRITERREQUEST']._serialized_end=2096
+  _globals['_ESCROWWRITERREPLY']._serialized_start=2098
+  _globals['_ESCROWWRITERREPLY']._serialized_end=2148
+  _globals['_ESCROWQUERY']._serialized_start=2150
+  _globals['_ESCROWQUERY']._serialized_end=2245
+  _globals['_ESCROWANSWER']._serialized_start=2248
+  _globals['_ESCROWANSWER']._serialized_end=2421
 # @@protoc_insertion_point(module_scope)

@@ -104,12 +104,14 @@ class EscrowDispute(_message.Message):
     def __init__(self, hold: _Optional[str] = ...) -> None: ...
 
 class EscrowResolve(_message.Message):
-    __slots__ = ("hold", "amount")
+    __slots__ = ("hold", "amount", "includes_paid")
     HOLD_FIELD_NUMBER: _ClassVar[int]
     AMOUNT_FIELD_NUMBER: _ClassVar[int]
+    INCLUDES_PAID_FIELD_NUMBER: _ClassVar[int]
     hold: str
     amount: int
-    def __init__(self, hold: _Optional[str] = ..., amount: _Optional[int] = ...) -> None: ...
+    includes_paid: bool
+    def __init__(self, hold: _Optional[str] = ..., amount: _Optional[int] = ..., includes_paid: bool = ...) -> None: ...
 
 class EscrowReserve(_message.Message):
     __slots__ = ("hold", "payer", "payee", "total", "collector", "anchor")

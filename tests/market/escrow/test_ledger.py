@@ -68,7 +68,7 @@ def test_pay_hold_settle() -> None:
         await hosts(sim, "one")
         alice, bob = await people(sim, "alice", "bob")
         await alice.transfer("rent", "alice", "bob", 30)
-        await alice.hold("job", "alice", "bob", 50, for_s=60, arbiter="judge")
+        await alice.hold("job", "alice", "bob", 50, for_s=60)
         assert (await alice.balance("alice"), await alice.balance("bob")) == (20, 130)
         with pytest.raises(EscrowRefused, match="only its payee can refund it") as early:
             await alice.refund("back", "job")

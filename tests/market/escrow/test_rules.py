@@ -130,7 +130,7 @@ def test_money_comes_from_the_issuer_and_goes_back_there(books: Books) -> None:
 
 
 def test_a_hold_is_settled_in_parts_and_ends_once(books: Books) -> None:
-    name = hold(books)
+    name = hold(books, arbiter="")
     assert balances(books) == (-100, 60, 0)
     assert refused(books.do("bob", "s", Settle(hold=name, amount=40))) is Reason.NOT_YOURS
     assert refused(books.do("alice", "s", Settle(hold=name, amount=41))) is Reason.TOO_LARGE
