@@ -15,12 +15,13 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import Enum
 from math import isnan
 
-from .._support._validation import check_key, chosen, number, settle_whole
+from .._support._validation import check_key, chosen, count, number, settle_whole
 from ..errors import ConfigurationError
 from ._model import Reason, Refusal, Tick, wrong_amount
 from ._sealed_auction import misplaced
@@ -43,7 +44,7 @@ class Order:
     """Event: a limit order for a `DoubleAuction`.
 
     Attributes:
-        order_id: An id that is unique in the order book.
+        order_id: An id that no other order has had. See `DoubleAuction` for a repeated id.
         price: The worst acceptable price of one unit.
         quantity: The number of units that have not traded yet, at least 1.
 
@@ -151,6 +152,7 @@ class OrderBook:
 
 MAX_ORDERS = 100_000
 MAX_PER_TRADER = 1_000
+REMEMBER = 10_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -220,6 +222,8 @@ class Cancelled:
 
 
 DoubleAuctionEffect = Trade | Rests | Cancelled | Refusal
+_FirstEffects = dict[tuple[Order | Cancel, float], tuple[DoubleAuctionEffect, ...]]
+"""The effects of an order and of its cancellation, by the event and its time."""
 
 
 class DoubleAuction:
@@ -228,14 +232,24 @@ class DoubleAuction:
     Other orders wait in the `OrderBook`, and can be filled partially. A new order that would match an older order of
     the same trader is cancelled. Traders' names are not verified.
 
+    An order trades only once. If a handler is retried, and passes the same `Order` or `Cancel` with the same `now`, it
+    gets the first effects again, so that it can publish them. Any other use of a recent id is refused with
+    `Reason.TWICE`, even after the order has traded or was cancelled.
+
     Args:
         closes_s: When the market closes and cancels all waiting orders, by default never.
         max_orders: The capacity of the book. If it is full, a new order can still trade at once, but cannot wait.
         max_per_trader: The limit on one trader's waiting orders.
+        remember: The number of recent orders whose ids are remembered, in addition to the orders in the book.
     """
 
     def __init__(
-        self, *, closes_s: float | None = None, max_orders: int = MAX_ORDERS, max_per_trader: int = MAX_PER_TRADER
+        self,
+        *,
+        closes_s: float | None = None,
+        max_orders: int = MAX_ORDERS,
+        max_per_trader: int = MAX_PER_TRADER,
+        remember: int = REMEMBER,
     ) -> None:
         if closes_s is not None and isnan(number("closes_s", closes_s)):
             raise ConfigurationError("closes_s is not a number. Pass a time, or None")
@@ -244,9 +258,25 @@ class DoubleAuction:
         self.closed = False
         self.max_orders = max_orders
         self.max_per_trader = max_per_trader
+        self._remember = count("remember", remember)
+        if self._remember < 1:
+            raise ConfigurationError(f"remember={remember} would let a repeated order trade twice. Use at least 1")
+        self._recent = OrderedDict[str, _FirstEffects]()
+
+    @property
+    def recent_ids(self) -> list[str]:
+        """The ids of the recent orders, oldest first. Save them with the book, and assign them when you restore it."""
+        return list(self._recent)
+
+    @recent_ids.setter
+    def recent_ids(self, ids: Iterable[str]) -> None:
+        self._recent = OrderedDict((order_id, _FirstEffects()) for order_id in ids)
 
     def handle(self, event: DoubleAuctionEvent, now: float) -> list[DoubleAuctionEffect]:
         """Handles an event, and returns the effects."""
+        if isinstance(event, Order | Cancel) and event.order_id in self._recent:
+            with suppress(KeyError, TypeError):  # It is no retry, or has an invalid amount that cannot be hashed.
+                return list(self._recent[event.order_id][event, now])
         effects: list[DoubleAuctionEffect] = []
         if self.closes_s is not None and now >= self.closes_s:
             self._close(effects)
@@ -263,6 +293,10 @@ class DoubleAuction:
                 pass
             case _:  # pyright: ignore[reportUnnecessaryComparison]
                 effects.append(misplaced(event, "Order and Cancel"))
+        if isinstance(event, Order | Cancel) and not isinstance(effects[-1], Refusal):
+            self._recent.setdefault(event.order_id, {})[event, now] = tuple(effects)
+            while len(self._recent) > self._remember:
+                self._recent.popitem(last=False)
         return effects
 
     def next_deadline(self) -> float | None:
@@ -278,8 +312,9 @@ class DoubleAuction:
         )
         if wrong is not None:
             return wrong
-        if order.order_id in self.book:
-            return Refusal(party=who, reason=Reason.TWICE, text=f"an order {order.order_id!r} is already in the book")
+        if order.order_id in self.book or order.order_id in self._recent:
+            text = f"an order {order.order_id!r} was already placed. Give each new order a new id"
+            return Refusal(party=who, reason=Reason.TWICE, text=text)
         best = self.book.best(order.side.other)
         if (full := self._full(who)) and (best is None or not order.meets(best)):
             return Refusal(party=who, reason=Reason.FULL, text=full)

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import count
 from random import Random
 
 from agentbus import Agent, Context, Refused, rpc
@@ -50,6 +51,9 @@ class Auctioneer(Agent):
         self._seed = seed
         self._patience_s = patience_s
         self._market = DoubleAuction()
+        self._numbers = count()
+        self._open_ids: dict[str, str] = {}
+        """The id of each household's last order."""
         self._turn: Turn | None = None
         self._orders: dict[str, tuple[Order, asyncio.Future[Filled]]] = {}
         self._complete = asyncio.Event()
@@ -116,8 +120,9 @@ class Auctioneer(Agent):
             self._silent_rounds[name] += 1
 
     def _void(self, names: Iterable[str]) -> int:
-        """Cancel these traders' open orders, and return their total Wh. An order's id is its trader's name."""
-        effects = [each for name in names for each in self._market.handle(Cancel(order_id=name, trader=name), 0.0)]
+        """Cancel these traders' open orders, and return their total Wh."""
+        cancels = [Cancel(order_id=self._open_ids.pop(name), trader=name) for name in names if name in self._open_ids]
+        effects = [each for cancel in cancels for each in self._market.handle(cancel, 0.0)]
         return sum(effect.order.quantity for effect in effects if isinstance(effect, Cancelled))
 
     def _match(self, orders: dict[str, Order], turn: Turn) -> Iterable[Trade]:
@@ -126,8 +131,9 @@ class Auctioneer(Agent):
         for name in names:
             order = orders[name]
             side = OrderSide.SELL if order.sell else OrderSide.BUY
+            self._open_ids[name] = order_id = f"{name}-{next(self._numbers)}"
             placed = BookOrder(
-                order_id=name, trader=name, side=side, price=order.price + MAX_PRICE, quantity=order.quantity
+                order_id=order_id, trader=name, side=side, price=order.price + MAX_PRICE, quantity=order.quantity
             )
             for effect in self._market.handle(placed, 0.0):  # an order for nothing is refused, and does nothing
                 if isinstance(effect, Match):

@@ -30,7 +30,7 @@ def trades(effects: list[Any]) -> list[tuple[str, str, int, int]]:
     return [(each.buy_id, each.sell_id, each.price, each.quantity) for each in effects if isinstance(each, Trade)]
 
 
-def reason(market: DoubleAuction, event: Order | Cancel, now: float = 0.0) -> Reason:
+def reason(market: DoubleAuction, event: Order | Cancel, now: float = 0.5) -> Reason:
     told = market.handle(event, now)[-1]
     assert isinstance(told, Refusal)
     return told.reason
@@ -172,3 +172,24 @@ def test_it_does_what_a_plain_list_does(steps: list[tuple[str, OrderSide, int, i
         assert bid is None or ask is None or bid.price < ask.price
         assert len(market.book) == len(plain)
         assert sum(market.book.count(each) for each in "abcd") == len(plain)
+
+
+def test_retry_gets_the_first_effects_and_any_other_repetition_is_refused() -> None:
+    market = DoubleAuction()
+    market.handle(order("sun", SELL, 10, 100), 1.0)
+    buy, cancel = order("home", BUY, 15, 4), Cancel(order_id="sun", trader="sun")
+    (trade,) = market.handle(buy, 2.0)
+    assert market.handle(buy, 2.0) == [trade]
+    assert reason(market, buy) is Reason.TWICE
+    assert market.book.depth(SELL) == [(10, 96)]
+    (cancelled,) = market.handle(cancel, 3.0)
+    assert market.handle(cancel, 3.0) == [cancelled]
+    assert reason(market, order("sun", SELL, 10, 100)) is Reason.TWICE
+
+
+def test_only_accepted_orders_are_remembered_and_only_the_recent_ones() -> None:
+    market = DoubleAuction(remember=2)
+    place(market, *(order(name, BUY, 1) for name in "abc"))
+    assert reason(market, order("d", BUY, 1, 0)) is Reason.TOO_LITTLE
+    assert market.recent_ids == ["b", "c"]
+    assert reason(market, order("a", BUY, 1)) is Reason.TWICE

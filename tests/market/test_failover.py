@@ -132,6 +132,15 @@ def test_order_book_makes_the_same_trades_through_two_crashes():
         assert list(last.market.book.orders(side)) == list(undisturbed.book.orders(side)) != []
 
 
+def test_restored_order_book_refuses_an_order_that_has_traded():
+    market, restored = DoubleAuction(), DoubleAuction()
+    buy = Order(order_id="2", trader="home", side=OrderSide.BUY, price=1, quantity=1)
+    market.handle(Order(order_id="1", trader="sun", side=OrderSide.SELL, price=1, quantity=9), 1.0)
+    market.handle(buy, 2.0)
+    restore_book(restored, snapshot_book(market))
+    assert [refusal.reason for refusal in restored.handle(buy, 3.0)] == [Reason.TWICE]
+
+
 def test_closed_order_book_stays_closed_for_an_earlier_order_that_is_retried():
     closed, restored = DoubleAuction(closes_s=10.0), DoubleAuction(closes_s=10.0)
     closed.handle(Tick(), 10.0)
