@@ -18,7 +18,8 @@ from ..errors import LedgerInvalid, Unauthorized
 from ..ledger import Folder, InBucket
 from ..ledger._log_store import BESIDE, read_beside
 from ._ballots import MAX_PAYLOAD, Ballot, chosen_id, id_of, tally
-from ._codec import ProposalWithVotes, SignedProposal, SignedVote
+from ._charter import Charter
+from ._codec import CHARTER_TYPE, ProposalWithVotes, SignedProposal, SignedVote
 from ._decision_log import DecisionLog, announce
 from ._decisions import successor_in
 from ._refusals import refused
@@ -113,6 +114,7 @@ class BallotBox:
             return
         ballot, sequence = Ballot(proposal), self._log.sequence
         name = ballot.check(sequence.charter)
+        _check_threshold(proposal.type, sequence.charter)
         proposal.DiscardUnknownFields()
         if len(proposal.payload) > MAX_PAYLOAD or proposal.ByteSize() > MAX_PAYLOAD + 2048:
             raise refused(
@@ -134,8 +136,6 @@ class BallotBox:
         await self._write(ballot.id, stored)
         self.open[ballot.id] = OpenProposal(ballot, stored)
         self._register(proposal)
-        if (short := proposal.type.rpartition(".")[2]) != proposal.type and short in sequence.charter.needed_for:
-            self._ctx.log.warning("needed_for applies only to full type names", given=short, full_name=proposal.type)
         await announce(sequence.charter, self._ctx)
 
     async def cast(self, proposal_id: str, vote: SignedVote) -> None:
@@ -144,6 +144,7 @@ class BallotBox:
             return
         found = self.find(proposal_id)
         name = found.ballot.check_vote(self._log.sequence.charter, vote)
+        _check_threshold(found.ballot.proposal.type, self._log.sequence.charter)
         for first in found.stored.votes:
             if first.member == vote.member:
                 if first.yes != vote.yes:
@@ -238,3 +239,17 @@ def _deadline_s(proposal: SignedProposal) -> float:
 
 def _path(proposal_id: str) -> str:
     return f"proposals/{proposal_id}.{_KIND}{BESIDE}"
+
+
+def _check_threshold(kind: str, charter: Charter) -> None:
+    """Refuse a type if `needed_for` seems to mean it, but lacks its package or has another one."""
+    if kind in charter.needed_for or kind == CHARTER_TYPE:  # A new charter must always be able to correct the name.
+        return
+    short = kind.rpartition(".")[2]
+    for listed, needed in charter.needed_for.items():
+        if listed == short or (listed.endswith(f".{short}") and needed > charter.needed):
+            raise refused(
+                "bad charter",
+                f"needed_for names {listed!r}, but the proposal's full type name is {kind!r}, so its threshold is "
+                f"unclear. Decide on a charter whose needed_for names {kind!r}.",
+            )

@@ -86,6 +86,7 @@ async def propose[T: Message | Charter](
     * `earlier key`: The member has used the `id` with an earlier key. Pass that key to `outcome_of`. Inside an
       `@enacts` method, the call returns the decision instead.
     * `too large`, `bad charter`: The proposal does not fit into the clerk's store, or the proposed charter is invalid.
+      `bad charter` also means that `Charter.needed_for` lists the proposal's type without its correct package.
     * `clerk full`: Free space in the clerk's store.
     * `clerk lacks charter`: The `id` was decided under a charter that the clerk does not know. Start the clerk with the
       first charter.

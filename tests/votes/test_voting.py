@@ -489,11 +489,15 @@ async def test_a_voter_reports_unknown_fields_of_a_decision_and_a_position_in_an
 
 
 @simulated
-async def test_the_clerk_warns_of_a_threshold_under_a_short_type_name(sim):
-    charter = replace(CHARTER, needed_for={"Use": 4})
-    hall = await sim.node("hall", agents={**witnesses(), "clerk": clerk(charter)})
-    await submit(hall, ballot(Use(), charter=charter))
-    assert [entry["full_name"] for entry in logged(sim, "needed_for")] == ["votetest.Use"]
+async def test_the_clerk_refuses_a_type_whose_threshold_lacks_the_right_package(sim):
+    charter = replace(CHARTER, needed=1, needed_for={"Use": 4, "other.Undo": 4, "other.Charter": 4})
+    hall = await sim.node("hall", agents={**witnesses(), "clerk": clerk(charter), "north": Member("north", charter)})
+    for value in (Use(), Undo()):
+        with pytest.raises(Refused, match=f"needed_for names 'votetest.{type(value).__name__}'"):
+            await propose(hall, charter, value, key=NORTH)
+    corrected = replace(charter, needed_for={"votetest.Use": 1, "Use": 4})
+    assert await propose(hall, charter, corrected, key=NORTH)
+    assert await propose(hall, corrected, Use(), key=NORTH)
 
 
 @pytest.mark.parametrize("seed", range(4))
