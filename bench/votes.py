@@ -78,7 +78,7 @@ class Agreeing(Voter):
         self.voted_s[proposal.value] = ctx.now()
         return True
 
-    @enacts(Choice)
+    @enacts(Choice, replay=True)
     async def record(self, decision: Decision[Choice], ctx: Context) -> None:
         self.history.append((decision.number, decision.value.value))
         self.enacted_s.put_nowait(ctx.now())

@@ -78,7 +78,7 @@ class Bookkeeper(Voter):
     async def amend(self, proposal: Charter, ctx: Context) -> bool:
         return True
 
-    @enacts(Choice)
+    @enacts(Choice, replay=True)
     async def book(self, decision: Decision[Choice], ctx: Context) -> None:
         await asyncio.sleep(ctx.rng.choice((0.0, 0.05, 1.0)))
         self.books.append((decision.number, sorted(self.charter.members)))

@@ -16,8 +16,9 @@ from ._charter import Charter
 from ._charter_diff import CharterDiff
 from ._clerk import Clerk
 from ._decisions import Decision, verified_decision
+from ._decorators import enacts, votes
 from ._proposing import ProposalOutcome, outcome_of, propose
-from ._voter import Voter, enacts, votes
+from ._voter import Voter
 
 __all__ = [
     "Charter",

@@ -1,4 +1,4 @@
-"""The `Voter` agent, and the decorators for its opinions and its reactions to decisions.
+"""The `Voter` agent, which votes on proposals and enacts decisions.
 
 A voter reads the log and the open proposals whenever the clerk announces a change, and also at a fixed interval. One
 task enacts the verified decisions in order. Each open proposal has a task of its own, so a slow opinion delays nothing
@@ -15,28 +15,25 @@ position is outdated, so its other behaviors wait until it has enacted the log t
 from __future__ import annotations
 
 import asyncio
-import inspect
 import re
 from collections.abc import Callable, Collection, Coroutine
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NoReturn
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import DecodeError
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._tasks import wait_for_event
-from .._lowlevel import close_gate, node_local, run_drained
-from .._lowlevel.decorators import check_brackets, check_method
+from .._lowlevel import CallKey, attempt_at, close_gate, node_local, run_drained
 from .._lowlevel.telemetry import NodeProblem, ProblemReporter
-from .._support._validation import plain, shown
+from .._support._validation import count, plain, shown
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan, on, on_start
 from ..agents._handler_context import Context
 from ..errors import (
     AgentBusError,
     ConfigurationError,
-    DefinitionError,
     LedgerInvalid,
     Refused,
     SchemaMismatch,
@@ -44,16 +41,13 @@ from ..errors import (
 )
 from ..security._nkeys import KeyPair
 from ._ballots import Ballot, check_key_pair
-from ._charter import Charter, check_charter, type_name_of
+from ._charter import Charter, check_charter
 from ._client import RETRY_S, ClerkClient
 from ._codec import ClerkChanged, DecisionProof, ProposalWithVotes, is_understood
-from ._decisions import AcceptedProposal, Decision, DecisionSequence, LogForked, successor_in, value_of
+from ._decisions import AcceptedProposal, DecisionSequence, LogForked, successor_in, value_of
+from ._decorators import Handlers, Method, marked_methods
+from ._effect_positions import EffectPositions
 from ._proposing import AWAITED, LOG_IS_READ, VERIFIED_LOG
-
-type Opinion[A, T: Message | Charter] = Callable[[A, T, Context], Coroutine[Any, Any, bool | None]]
-type Enactment[A, T: Message | Charter] = Callable[[A, Decision[T], Context], Coroutine[Any, Any, None]]
-_Handlers = dict[str, tuple[type[Any], str]]
-"""Maps a full type name to its class and to the name of its method."""
 
 POLL_S = 2.0
 """Seconds between two requests to the clerk if it announces nothing."""
@@ -64,74 +58,6 @@ REPORT_S = 60.0
 FAILURES = 3
 """After this many failures of an `enacts` method in a row, a starting voter refuses requests."""
 _close_gate = partial(close_gate, activity="has not enacted its log of decisions yet", exempt="_clerk_changed")
-_MARKS = "__agentbus_votes__"
-
-
-def votes[T: Message | Charter, A](kind: type[T]) -> Callable[[Opinion[A, T]], Opinion[A, T]]:
-    """Marks the method of a `Voter` that votes on one type of proposal.
-
-    The method has the form ``async def name(self, proposal, ctx) -> bool | None``.
-
-    It returns True for yes, False for no, and None to abstain. It is retried after an exception, and cancelled if the
-    voting ends. It is not called for a message with unknown fields or enum values, which logs a warning.
-
-    The method is called once for each open proposal, and several calls can run at once. The voter first enacts the
-    decisions that the clerk had logged when it listed the proposal. To prevent a deadlock, it waits only 2 s while an
-    `@enacts` method is itself waiting in `propose`. The voter's state and `Voter.charter` then lack the later
-    decisions. A ``@votes(Charter)`` method is the exception. It is called only when `Voter.charter` is the charter that
-    the proposal would replace. An `@enacts` method must not wait for this voter's vote in any other way.
-
-    Args:
-        kind: A message class, or `Charter`.
-    """
-    return _marker("votes", kind, "async def name(self, proposal, ctx) -> bool | None")
-
-
-def enacts[T: Message | Charter, A](kind: type[T]) -> Callable[[Enactment[A, T]], Enactment[A, T]]:
-    """Marks the method of a `Voter` that applies (*enacts*) accepted decisions of one type.
-
-    The method has the form ``async def name(self, decision, ctx)``.
-
-    Decisions arrive one at a time, in order and at least once (see docs/guides/voting.md#applying-decisions). After an
-    exception, the method is called again, and later decisions wait. A decision that cannot be decoded as `kind` is
-    logged as an error and skipped.
-
-    Change the voter's state only after the method's last ``await``. Otherwise, a checkpoint could contain the change
-    without the new `Voter.enacted`, and a restart would repeat it. A graceful stop gives a running method the node's
-    `drain_s` to finish.
-
-    A decision with unknown fields or enum values is enacted, with a warning. If the method calls `propose`, pass an
-    `id`, because the method can run twice. If other programs make proposals, save each new charter for them in an
-    ``@enacts(Charter)`` method.
-
-    Args:
-        kind: A message class, or `Charter`.
-    """
-    return _marker("enacts", kind, "async def name(self, decision, ctx) -> None")
-
-
-def _marker(word: str, kind: type[Any], write: str) -> Callable[[Any], Any]:
-    check_brackets(kind, word, f"@{word}(MessageType)")
-    type_name_of(kind)
-
-    def mark(function: Any) -> Any:
-        check_method(function, word, 2, write)
-        setattr(function, _MARKS, (*getattr(function, _MARKS, ()), (word, kind)))
-        return function
-
-    return mark
-
-
-def _marked(cls: type, word: str) -> _Handlers:
-    found: _Handlers = {}
-    for name in dir(cls):
-        member = inspect.getattr_static(cls, name, None)
-        for marked, kind in getattr(member, _MARKS, ()) if inspect.isfunction(member) else ():
-            if marked == word and (other := found.setdefault(type_name_of(kind), (kind, name))[1]) != name:
-                raise DefinitionError(
-                    f"{cls.__qualname__}: both {other!r} and {name!r} are @{word} for {type_name_of(kind)}. Keep one."
-                )
-    return found
 
 
 class Voter(Agent):
@@ -156,10 +82,13 @@ class Voter(Agent):
     Args:
         charter: The log's first charter. With a later one, the voter skips the decisions under earlier charters.
         key: The member's key. A non-member applies decisions, but does not vote.
+        effects_from: The `Decision.number` from which the methods with ``replay=False`` run, if the broker has no
+            position for them. Without it, such a voter does not start on a log that has decisions of their types,
+            unless it has restored `enacted` from a checkpoint.
 
     Attributes:
         charter: The charter in force after the decisions that the voter has enacted, or skipped because of `enacted`.
-            In an ``@enacts(Charter)`` method, it is the new charter. In other `@enacts` methods, it is the charter
+            In an `@enacts` method for `Charter`, it is the new charter. In other `@enacts` methods, it is the charter
             under which the decision was made.
         key: The member's key.
         enacted: The last applied `Decision.number`, or -1. A starting voter enacts only higher numbers. Save it in a
@@ -170,18 +99,24 @@ class Voter(Agent):
 
     enacted: int = -1
     enacted_root: str = ""
-    _opinions: ClassVar[_Handlers] = {}
-    _enactments: ClassVar[_Handlers] = {}
+    _opinions: ClassVar[Handlers] = {}
+    _enactments: ClassVar[Handlers] = {}
+    _effects: ClassVar[Handlers] = {}
 
-    def __init__(self, charter: Charter, key: KeyPair) -> None:
+    def __init__(self, charter: Charter, key: KeyPair, *, effects_from: int | None = None) -> None:
         self.charter = check_charter(charter)
         self.key = check_key_pair(key)
         self.__first = charter
+        self.__effects_from = None if effects_from is None else count("effects_from", effects_from)
+        if (self.__effects_from or 0) < 0:
+            raise ConfigurationError(f"effects_from={effects_from} is negative. Pass a decision's number, or 0.")
         self.__changed = asyncio.Event()
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
-        cls._opinions, cls._enactments = _marked(cls, "votes"), _marked(cls, "enacts")
+        cls._opinions = marked_methods(cls, "votes")
+        cls._enactments = marked_methods(cls, "state")
+        cls._effects = marked_methods(cls, "effect")
 
     @on(ClerkChanged, overflow="drop_oldest")
     async def _clerk_changed(self, event: ClerkChanged, ctx: Context) -> None:
@@ -196,7 +131,9 @@ class Voter(Agent):
     async def _follow_clerk(self, ctx: Context) -> None:
         self.__changed = asyncio.Event()
         async with asyncio.TaskGroup() as tasks:
-            session = _VoterSession(self, self.__first, self._opinions, self._enactments, tasks, ctx)
+            session = _VoterSession(
+                self, self.__first, self._opinions, self._enactments, self._effects, self.__effects_from, tasks, ctx
+            )
             tasks.create_task(session.enact(), name=f"{ctx.me}: enact")
             try:
                 while True:
@@ -214,8 +151,10 @@ class _VoterSession:
         self,
         voter: Voter,
         first: Charter,
-        opinions: _Handlers,
-        enactments: _Handlers,
+        opinions: Handlers,
+        enactments: Handlers,
+        effects: Handlers,
+        effects_from: int | None,
         tasks: asyncio.TaskGroup,
         ctx: Context,
     ) -> None:
@@ -226,6 +165,10 @@ class _VoterSession:
         self._ctx = ctx
         self._clerk = ClerkClient(ctx, first)
         self._sequence = DecisionSequence(first)
+        self._effects = effects
+        self._effects_from = voter.enacted + 1 if effects_from is None and voter.enacted >= 0 else effects_from
+        self._positions = EffectPositions(ctx, self._sequence, effects)
+        self._decided_types: set[str] = set()
         self._decided: asyncio.Queue[tuple[AcceptedProposal, DecisionProof]] = asyncio.Queue()
         self._considered: dict[str, asyncio.Task[None]] = {}
         self._last_decided = -1
@@ -252,6 +195,9 @@ class _VoterSession:
             self._answered_s = self._ctx.now()
         except LogForked:
             raise
+        except ConfigurationError as error:
+            self._cannot_read(error)
+            self._report(self._ctx.log.error, "the voter cannot start", error)
         except LedgerInvalid as error:
             self._cannot_read(error)
             self._report(self._ctx.log.error, "a record cannot be verified, and later decisions wait", error)
@@ -274,7 +220,9 @@ class _VoterSession:
         if (size := self._sequence.size) < (known := max(self._voter.enacted + 1, self._restored_size)):
             self._cannot_read(f"the clerk shows {size} of {known} records. Restore the complete log.")
         else:
+            await self._positions.open(self._decided_types, self._effects_from)
             self._last_at_start, self._read_problem = self._last_decided, ""
+            self._notify()
             self._update_gate()
 
     def _cannot_read(self, why: Exception | str) -> None:
@@ -341,6 +289,7 @@ class _VoterSession:
                         self._read_problem = ""
                         self._update_gate()
                         self._decided.put_nowait((accepted, proof))
+                        self._decided_types.add(accepted.ballot.proposal.type)
                         self._last_decided = proof.number
                     await asyncio.sleep(0)  # Verifying a long history must not block the node.
             if self._clerk.checkpoint:
@@ -360,37 +309,65 @@ class _VoterSession:
         LOG_IS_READ.set(self._not_reading.wait)
         while True:
             accepted, proof = await self._decided.get()
-            await run_drained(self._ctx, partial(self._start_enacting, accepted, proof))
+            while accepted.ballot.proposal.type in self._effects and self._last_at_start is None:
+                await self._progress.wait()  # The positions are not known yet.
+            effect, state = await self._methods_for(accepted, proof.number)
+            step = partial(self._enact_one, accepted, proof, effect, state)
+            await run_drained(self._ctx, partial(self._start_enacting, step, proof.number))
 
-    def _start_enacting(self, accepted: AcceptedProposal, proof: DecisionProof) -> asyncio.Task[None]:
-        return self._tasks.create_task(self._enact_one(accepted, proof), name=f"{self._ctx.me}: enact {proof.number}")
+    def _start_enacting(self, step: Callable[[], Coroutine[Any, Any, None]], number: int) -> asyncio.Task[None]:
+        return self._tasks.create_task(step(), name=f"{self._ctx.me}: enact {number}")
 
-    async def _enact_one(self, accepted: AcceptedProposal, proof: DecisionProof) -> None:
+    async def _methods_for(self, accepted: AcceptedProposal, number: int) -> tuple[Method | None, Method | None]:
+        """Return the methods that must receive a decision, first for its effect and then for the state."""
+        proposal = accepted.ballot.proposal
+        if number <= self._voter.enacted:
+            return None, None
+        effect, state = self._effects.get(proposal.type), self._enactments.get(proposal.type)
+        if effect and self._positions.is_done(proposal.type, number):
+            effect = None
+        try:
+            if not all(
+                kind is Charter or is_understood(kind, proposal.payload) for kind, _ in filter(None, (effect, state))
+            ):
+                await self._refuse_to_enact(proposal.type, number)
+        except DecodeError as error:  # Another attempt would fail in the same way.
+            self._ctx.log.error(
+                "skipped a decision that cannot be decoded", number=number, type=proposal.type, error=str(error)
+            )
+            return None, None
+        return effect, state
+
+    async def _refuse_to_enact(self, kind: str, number: int) -> NoReturn:
+        """Keep reporting a decision of which the voter would apply only a part."""
+        self._enact_problem = (
+            f"decision {number} has fields or enum values that this version of {kind} lacks. Declare them, and restart "
+            "the voter."
+        )
+        self._update_gate()
+        while True:
+            self._ctx.log.error("a decision cannot be enacted, and later decisions wait", error=self._enact_problem)
+            await asyncio.sleep(REPORT_S)
+
+    async def _enact_one(
+        self, accepted: AcceptedProposal, proof: DecisionProof, effect: Method | None, state: Method | None
+    ) -> None:
         self._voter.charter = accepted.successor or self._sequence.charters[accepted.ballot.proposal.charter_hash]
         self._notify()
-        if proof.number > self._voter.enacted:
-            handler = self._enactments.get(accepted.ballot.proposal.type)
-            if handler and self._can_decode(handler[0], accepted, proof.number):
-                self._awaited = []
-                AWAITED.set(self._awaited)
-                await self._until_done(handler[1], partial(accepted.decision, handler[0], proof), enacting=True)
-            self._voter.enacted = proof.number
+        self._awaited = []
+        AWAITED.set(self._awaited)
+        if effect is not None:
+            decision, call = partial(accepted.decision, effect[0], proof), self._positions.call(accepted.ballot.id)
+            run = partial(self._until_done, effect[1], decision, enacting=True, call=call)
+            await self._positions.run_once(accepted.ballot.proposal.type, proof.number, run)
+        if state is not None:
+            await self._until_done(state[1], partial(accepted.decision, state[0], proof), enacting=True)
+        self._voter.enacted = max(self._voter.enacted, proof.number)
         if proof.number == self._voter.enacted and proof.number + 1 >= self._restored_size:
             self._voter.enacted_root = f"{proof.number + 1}:{self._sequence.roots[proof.number + 1].hex()}"
         self._last_enacted, self._enact_problem = proof.number, ""
         self._update_gate()
         self._notify()
-
-    def _can_decode(self, kind: type[Any], accepted: AcceptedProposal, number: int) -> bool:
-        """Return whether a decision can be decoded, and log any problem. Another attempt would fail in the same way."""
-        proposal, log = accepted.ballot.proposal, self._ctx.log
-        try:
-            if kind is not Charter and not is_understood(kind, proposal.payload):
-                log.warning("a decision has fields that this version does not know", number=number, type=proposal.type)
-        except DecodeError as error:
-            log.error("skipped a decision that cannot be decoded", number=number, type=proposal.type, error=str(error))
-            return False
-        return True
 
     async def _catch_up(self, size: int) -> None:
         """Wait until the log has been read and enacted up to this size, or until an `enacts` method needs votes."""
@@ -401,12 +378,15 @@ class _VoterSession:
             if not await wait_for_event(self._progress, CATCH_UP_S) and self._awaited:
                 return
 
-    async def _until_done(self, method: str, argument: Callable[[], object], *, enacting: bool = False) -> object:
+    async def _until_done(
+        self, method: str, argument: Callable[[], object], *, enacting: bool = False, call: CallKey | None = None
+    ) -> object:
         """Call one of the voter's methods until it returns, and log each failure."""
         failures = 0
         while True:
             try:
-                return await getattr(self._voter, method)(argument(), self._ctx)
+                with nullcontext() if call is None else attempt_at(call):
+                    return await getattr(self._voter, method)(argument(), self._ctx)
             except (Exception, asyncio.CancelledError) as error:
                 # A method that awaits a cancelled task raises CancelledError, although this task must go on.
                 if isinstance(error, asyncio.CancelledError) and (task := asyncio.current_task()) and task.cancelling():

@@ -58,11 +58,11 @@ class District(Voter):
             return None
         return self.error(self.models[-1]) > self.error(self.models[-2])
 
-    @enacts(UseModel)
+    @enacts(UseModel, replay=True)
     async def switch(self, decision: Decision[UseModel], ctx: Context) -> None:
         self.models.append(decision.value)
 
-    @enacts(Rollback)
+    @enacts(Rollback, replay=True)
     async def roll_back(self, decision: Decision[Rollback], ctx: Context) -> None:
         if len(self.models) > 1 and self.models[-1].version == decision.value.version:
             self.models.pop()

@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from inspect import signature
 
 from agentbus import Message, Node
 from agentbus.ledger import COSIGNATURE, Ed25519, Folder, Key, Witness
@@ -19,6 +20,8 @@ CHARTER = Charter(
     log=Key.of(LOG),
     witnesses={"witness": Key.of(WITNESS, COSIGNATURE)},
 )
+REPLAY = {"replay": True} if "replay" in signature(enacts).parameters else {}
+"""A release also runs this program, and may lack the argument."""
 
 
 class Motion(Message, package="council"):
@@ -35,7 +38,7 @@ class Member(Voter):
     async def agree(self, proposal, ctx):
         return True
 
-    @enacts(Motion)
+    @enacts(Motion, **REPLAY)
     async def note(self, decision, ctx):
         self.report([decision.number, decision.id, decision.value.text])
 

@@ -13,6 +13,7 @@ import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
+from inspect import signature
 from pathlib import Path
 
 import httpx
@@ -35,6 +36,8 @@ from agentbus.votes import Charter, Clerk, Voter, enacts, propose, votes
 
 WAIT_S = 180.0
 """The limit of each wait. nats-server may pause for two minutes before it copies an outbox."""
+REPLAY = {"replay": True} if "replay" in signature(enacts).parameters else {}
+"""A release also runs this program, and may lack the argument."""
 
 
 class Text(Message, package="format3"):
@@ -273,7 +276,7 @@ class Member(Voter):
     async def agree(self, proposal, ctx):
         return True
 
-    @enacts(Text)
+    @enacts(Text, **REPLAY)
     async def note(self, decision, ctx):
         self.seen.append((decision.number, decision.value.text, sorted(decision.votes)))
 

@@ -61,7 +61,7 @@ class Member(Voter):
     async def amend(self, proposal, ctx):
         return True
 
-    @enacts(Use)
+    @enacts(Use, replay=True)
     async def use(self, decision, ctx):
         self.seen.append((decision.number, decision.value.version))
 

@@ -84,7 +84,7 @@ def test_wrong_voter_methods_fail_at_definition():
     with pytest.raises(DefinitionError, match="@votes"):
         votes(method)
     with pytest.raises(DefinitionError, match="not a coroutine"):
-        enacts(Use)(lambda self, decision, ctx: None)
+        enacts(Use, replay=True)(lambda self, decision, ctx: None)
     with pytest.raises(DefinitionError, match="Keep one"):
         type("Twice", (Voter,), {"one": votes(Use)(method), "two": votes(Use)(other)})
 

@@ -63,7 +63,7 @@ async def test_a_voter_with_a_new_key_and_a_removed_member_get_the_decisions_on_
     numbers = []
 
     class Proposing(Voter):
-        @enacts(Use)
+        @enacts(Use, replay=True)
         async def use(self, decision, ctx):
             numbers.append((await propose(ctx, self.charter, Undo(), key=self.key, id="after")).number)
 

@@ -31,7 +31,7 @@ class Careful(Member):
         await asyncio.sleep(0.05)
         return True
 
-    @enacts(Use)
+    @enacts(Use, replay=True)
     async def use(self, decision, ctx):
         await asyncio.sleep(self.enacting_s)
         self.seen.append(decision.number)

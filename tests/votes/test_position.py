@@ -34,12 +34,12 @@ class Guard(Member):
         self.views.add((where, admitted := "west" in self.charter.members))
         return admitted
 
-    @enacts(Use)
+    @enacts(Use, replay=True)
     async def use(self, decision, ctx):
         await asyncio.sleep(self.pause_s)
         self.look(decision.number)
 
-    @enacts(Charter)
+    @enacts(Charter, replay=True)
     async def adopt(self, decision, ctx):
         self.look(decision.number)
 
@@ -166,7 +166,7 @@ async def test_saved_position_advances_the_charter_and_must_be_in_the_log(sim):
 @simulated
 async def test_starting_voter_proposes_and_votes_although_its_charter_was_replaced(sim):
     class Regretting(Guard):
-        @enacts(Use)
+        @enacts(Use, replay=True)
         async def use(self, decision, ctx):
             undone = await propose(ctx, self.charter, Undo(), key=self.key, id=f"undo-{decision.number}")
             self.seen.append(undone.number)
@@ -180,7 +180,7 @@ async def test_starting_voter_proposes_and_votes_although_its_charter_was_replac
 @simulated
 async def test_enacts_method_cannot_undo_a_later_charter_or_propose_for_a_former_member(sim):
     class Amending(Member):
-        @enacts(Use)
+        @enacts(Use, replay=True)
         async def use(self, decision, ctx):
             for chosen in (None, "weights") if decision.number == 0 else ():
                 amended = replace(self.charter, weights={"north": 2})
@@ -197,7 +197,7 @@ async def test_enacts_method_cannot_undo_a_later_charter_or_propose_for_a_former
 @simulated
 async def test_vote_on_a_charter_waits_until_the_voter_has_the_charter_in_force(sim):
     class Waiting(Member):
-        @enacts(Use)
+        @enacts(Use, replay=True)
         async def use(self, decision, ctx):
             await propose(ctx, self.charter, Undo(version=200), key=self.key, deadline_s=10)
 

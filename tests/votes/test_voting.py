@@ -353,7 +353,7 @@ async def test_a_member_that_was_away_for_1000_decisions_catches_up(sim):
     numbers = []
 
     class Away(Member):
-        @enacts(Undo)
+        @enacts(Undo, replay=True)
         async def undo(self, decision, ctx):
             numbers.append(decision.number)
 
@@ -386,7 +386,7 @@ async def test_failed_methods_are_repeated_and_a_checkpoint_keeps_the_position(s
                 raise OSError(failures.pop(0))
             return True
 
-        @enacts(Undo)
+        @enacts(Undo, replay=True)
         async def undo(self, decision, ctx):
             calls.append(decision.number)
             if failures:
@@ -438,7 +438,7 @@ def test_a_clerk_whose_store_lacks_decisions_signs_no_second_history(witnesses_a
 @simulated
 async def test_a_voter_enacts_a_long_backlog_before_it_votes(sim):
     class Slow(Member):
-        @enacts(Use)
+        @enacts(Use, replay=True)
         async def use(self, decision, ctx):
             await asyncio.sleep(1)
             self.seen.append(decision.number)
@@ -458,7 +458,7 @@ async def test_an_enacts_method_can_propose_and_can_await_a_cancelled_task(sim):
     outcomes = []
 
     class Busy(Member):
-        @enacts(Use)
+        @enacts(Use, replay=True)
         async def use(self, decision, ctx):
             if not outcomes:
                 outcomes.append("cancelled")
@@ -483,8 +483,8 @@ async def test_a_voter_reports_unknown_fields_of_a_decision_and_a_position_in_an
     ahead.enacted = 7
     await sim.node("clerk", agents={"clerk": clerk(), "older": older, "ahead": ahead})
     await sim.sleep(5)
-    assert older.seen == [(0, 5)]
-    assert [entry["number"] for entry in logged(sim, "a decision has fields")] == [0]
+    assert older.seen == []
+    assert [entry["agent"] for entry in logged(sim, "cannot be enacted")] == ["older"]
     assert {entry["agent"] for entry in logged(sim, "ahead of the log")} == {"ahead"}
 
 
