@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from .._lowlevel.telemetry import NodeProblem
 from ..agents._handler_context import Context
-from ._machine import Gossip
+from ._machine import TALLIES_PER_ENTRY, Gossip
 
 NEARLY_FULL = 0.8
 """The share of either limit at which the problem starts."""
@@ -23,7 +23,9 @@ class CapacityMonitor:
 
     def check(self) -> None:
         """Start or end the problem."""
-        share = max(len(self._board) / self._config.max_entries, self._board.weight / self._config.max_bytes)
+        board, config = self._board, self._config
+        entries = max(board.entries, board.tally_count / TALLIES_PER_ENTRY)
+        share = max(entries / config.max_entries, board.note_weight / config.max_bytes)
         if share < RELIEVED:
             self._since_s = None
         elif share >= NEARLY_FULL and self._since_s is None:
@@ -42,5 +44,7 @@ class CapacityMonitor:
         return [NodeProblem(kind="board", agent=self._ctx.me, count=1, for_s=for_s, detail=self._usage())]
 
     def _usage(self) -> str:
-        entries = f"{len(self._board):,} of {self._config.max_entries:,} entries"
-        return f"{entries} and {self._board.weight:,} of {self._config.max_bytes:,} bytes are used"
+        board, config = self._board, self._config
+        entries = f"{board.entries:,} of {config.max_entries:,} entries"
+        tallies = f"{board.tally_count:,} of {config.max_entries * TALLIES_PER_ENTRY:,} tallies"
+        return f"{entries}, {tallies} and {board.note_weight:,} of {config.max_bytes:,} bytes are used"

@@ -5,10 +5,18 @@ from __future__ import annotations
 import re
 from math import isfinite
 
-from ..wire.v1.blackboard_pb2 import BoardGossip, BoardHandover, BoardNote, BoardStamp, BoardStatusRequest, BoardTally
+from ..wire.v1.blackboard_pb2 import (
+    BoardGossip,
+    BoardHandover,
+    BoardNote,
+    BoardRetired,
+    BoardStamp,
+    BoardStatusRequest,
+    BoardTally,
+)
 from ..wire.v1.blackboard_pb2 import BoardStatus as StatusReply
 from ._config import MAX_NAME_BYTES
-from ._crdt import BUCKETS, MAX_LOGICAL, MAX_WHOLE, Note, Stamp, Tally, Value
+from ._crdt import BUCKETS, MAX_LOGICAL, MAX_WHOLE, Note, Retired, Stamp, Tally, Value
 from ._model import Handover, HandoverStep, Packet, PacketKind, Status, WriterId
 
 __all__ = ["BoardGossip", "BoardStatusRequest", "StatusReply", "decode", "encode", "encode_status"]
@@ -32,6 +40,11 @@ def encode(packet: Packet) -> BoardGossip:
             for item in packet.items
             if isinstance(item, Tally)
         ],
+        retired=[
+            BoardRetired(actor=item.actor, first=item.first, last=item.last)
+            for item in packet.items
+            if isinstance(item, Retired)
+        ],
         root=packet.root,
         sums=packet.sums,
         opened=packet.opened,
@@ -51,7 +64,11 @@ def decode(message: BoardGossip) -> Packet | None:
         return None
     if any(number >= BUCKETS for number in message.opened) or len(message.opened) > BUCKETS:
         return None
-    items = [*map(_decode_note, message.notes), *map(_decode_tally, message.tallies)]
+    items = [
+        *map(_decode_note, message.notes),
+        *map(_decode_tally, message.tallies),
+        *map(_decode_retired, message.retired),
+    ]
     known = [item for item in items if item is not None]
     if len(known) < len(items):
         return None
@@ -109,7 +126,7 @@ def _decode_handover(message: BoardHandover) -> Handover | None:
 
 def _encode_note(note: Note) -> BoardNote:
     stamp = BoardStamp(wall_ms=note.stamp.wall_ms, logical=note.stamp.logical, actor=note.stamp.actor)
-    message = BoardNote(key=note.key, stamp=stamp)
+    message = BoardNote(key=note.key, stamp=stamp, serial=note.serial)
     match note.value:
         case None:
             pass
@@ -135,16 +152,23 @@ def _decode_note(message: BoardNote) -> Note | None:
     if (
         stamp.wall_ms >= MAX_WALL_MS
         or stamp.logical > MAX_LOGICAL
+        or message.serial > MAX_WHOLE
         or (isinstance(value, float) and not isfinite(value))
     ):
         return None
-    return Note(message.key, Stamp(stamp.wall_ms, stamp.logical, stamp.actor), value)
+    return Note(message.key, Stamp(stamp.wall_ms, stamp.logical, stamp.actor), value, message.serial)
 
 
 def _decode_tally(message: BoardTally) -> Tally | None:
     if not _is_name(message.counter) or not _is_name(message.actor) or max(message.plus, message.minus) > MAX_WHOLE:
         return None
     return Tally(message.counter, message.actor, message.plus, message.minus)
+
+
+def _decode_retired(message: BoardRetired) -> Retired | None:
+    if not _is_name(message.actor) or not 1 <= message.first <= message.last <= MAX_WHOLE:
+        return None
+    return Retired(message.actor, message.first, message.last)
 
 
 def _is_name(text: str) -> bool:

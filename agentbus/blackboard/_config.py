@@ -17,10 +17,8 @@ MAX_NAME_BYTES = 256
 class BlackboardConfig:
     """Settings of a blackboard. The presets `local`, `lan` and `wan` differ in `period_s` and `forget_s`.
 
-    `period_s` is 0.2 s, 0.5 s and 2 s in the three presets. Set `forget_s` above your longest partition, or overwrite
-    notes instead of deleting them. If nodes crash often, their tallies accumulate, so raise `max_entries` or use new
-    counters. Other nodes' entries may fill a board to twice its limits, so that concurrent writers converge. Beyond
-    that, the boards differ (see `Status.refused_full`).
+    `period_s` is 0.2 s, 0.5 s and 2 s in the three presets. Other nodes' entries may fill a board to twice its limits,
+    so that concurrent writers converge. Beyond that, the boards differ (see `Status.refused_full`).
 
     Attributes:
         period_s: The interval between gossip rounds.
@@ -28,10 +26,11 @@ class BlackboardConfig:
             board's hash, to find missed changes.
         retransmit: Each of n nodes sends a change in ``retransmit * ceil(log10(n + 1))`` rounds, less one for each
             duplicate received.
-        forget_s: How long deletions are remembered. Deleted notes reappear after a longer disconnection.
+        forget_s: How long a deleted note keeps its entry. It stays deleted after that time too.
         max_ahead_s: A note that is further ahead of this node's clock is rejected until the clock catches up.
-        max_entries: The limit for this node's additions, counting notes, remembered deletions and tallies.
-        max_bytes: The approximate maximum size of all entries together.
+        max_entries: The limit for this node's additions, counting notes, recent deletions and counters. In addition, a
+            board has room for 32 times as many tallies, and 8 times as many ranges of deleted notes.
+        max_bytes: The approximate maximum size of all notes together.
         max_value_bytes: The maximum size of one note.
         message_bytes: The approximate maximum size of one gossip message.
         burst: The most messages of missing entries after one comparison. The rest follow in later rounds.
@@ -59,15 +58,15 @@ class BlackboardConfig:
 
 
 def local() -> BlackboardConfig:
-    """Preset for one machine. A change reaches 128 nodes in about 1 s, and deletions are remembered for 10 minutes."""
+    """Preset for one machine. A change reaches 128 nodes in about 1 s, and a deletion makes room after 10 minutes."""
     return BlackboardConfig(period_s=0.2, forget_s=600.0)
 
 
 def lan() -> BlackboardConfig:
-    """Preset for a data centre. A change reaches 128 nodes in about 3 s, and deletions are remembered for an hour."""
+    """Preset for a data centre. A change reaches 128 nodes in about 3 s, and a deletion makes room after an hour."""
     return BlackboardConfig()
 
 
 def wan() -> BlackboardConfig:
-    """Preset for several continents. A change reaches 128 nodes in about 10 s, and deletions are kept for 6 hours."""
+    """Preset for several continents. A change reaches 128 nodes in about 10 s, and a deletion makes room after 6 h."""
     return BlackboardConfig(period_s=2.0, forget_s=21_600.0)

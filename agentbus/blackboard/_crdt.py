@@ -2,11 +2,13 @@
 
 A board is a map of items. Each item is a join-semilattice, and boards merge item by item, so merging in any order and
 any number of times gives the same result. An update returns the changed item as its delta, and merging all deltas is
-the same as merging the whole board. There are two kinds of item:
+the same as merging the whole board. There are three kinds of item:
 
 * `Note` is a last-writer-wins register under a key. The greater stamp wins, and a note without a value is a tombstone.
 * `Tally` holds the totals that one writer has added to and subtracted from a counter. Both only grow, and
   the greater values win. The counter is the sum of all tallies (a PN-counter).
+* `Retired` is a range of one writer's notes that were overwritten or deleted. Adjacent ranges are joined, so any number
+  of deletions takes about one range for each writer and each remaining note.
 
 Each item has a 64-bit fingerprint. A board keeps the XOR of all fingerprints, called the root, and the XOR for each of
 `BUCKETS` buckets. Two boards with the same root are equal.
@@ -18,10 +20,12 @@ Reference: P. Almeida, A. Shoker, C. Baquero, "Delta state replicated data types
 from __future__ import annotations
 
 import struct
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from hashlib import blake2b
+from operator import attrgetter
 from typing import NamedTuple
 
 Value = bytes | str | int | float | bool
@@ -46,19 +50,24 @@ class Stamp(NamedTuple):
 
 
 class Id(NamedTuple):
-    """Identifies a note by its key (with an empty actor), or a tally by its counter and actor."""
+    """Identifies a note by its key, a tally by its counter and actor, and a range by its actor and first number."""
 
     name: str
     actor: str = ""
+    first: int = 0
 
 
 @dataclass(frozen=True)
 class Note:
-    """The latest value written under a key. A value of None marks a deletion."""
+    """The latest value written under a key. A value of None marks a deletion.
+
+    `serial` counts the values that the actor of the stamp has written, and is 0 in a deletion.
+    """
 
     key: str
     stamp: Stamp
     value: Value | None
+    serial: int = 0
 
     @property
     def id(self) -> Id:
@@ -69,9 +78,8 @@ class Note:
     def spelled(self) -> bytes:
         """The canonical encoding, which only equal items share."""
         wall_ms, logical, actor = self.stamp
-        return _joined(
-            b"n", self.key.encode(), struct.pack(">QQ", wall_ms, logical), actor.encode(), _spell(self.value)
-        )
+        numbers = struct.pack(">QQQ", wall_ms, logical, self.serial)
+        return _joined(b"n", self.key.encode(), numbers, actor.encode(), _spell(self.value))
 
     @property
     def weight(self) -> int:
@@ -81,9 +89,9 @@ class Note:
     def merge(self, other: Note) -> Note:
         """Return the later of two notes with the same key.
 
-        The values decide between equal stamps, which honest nodes never produce.
+        Between equal stamps, a deletion wins. Otherwise, the contents decide, which honest nodes never need.
         """
-        return max(self, other, key=lambda note: (note.stamp, _spell(note.value)))
+        return max(self, other, key=lambda note: (note.stamp, note.value is None, _spell(note.value), note.serial))
 
 
 @dataclass(frozen=True)
@@ -119,7 +127,32 @@ class Tally:
         return Tally(self.counter, self.actor, max(self.plus, other.plus), max(self.minus, other.minus))
 
 
-Item = Note | Tally
+@dataclass(frozen=True)
+class Retired:
+    """The notes of `actor` with the serial numbers from `first` to `last`, which were all overwritten or deleted."""
+
+    actor: str
+    first: int
+    last: int
+
+    @property
+    def id(self) -> Id:
+        """The item's id on a board."""
+        return Id("", self.actor, self.first)
+
+    @cached_property
+    def spelled(self) -> bytes:
+        """The canonical encoding, which only equal items share."""
+        return _joined(b"r", self.actor.encode(), struct.pack(">QQ", self.first, self.last))
+
+    @property
+    def weight(self) -> int:
+        """The approximate size in bytes, an upper bound in messages."""
+        return len(self.spelled) + OVERHEAD
+
+
+Item = Note | Tally | Retired
+_FIRST, _LAST = attrgetter("first"), attrgetter("last")
 
 
 class Board:
@@ -131,6 +164,9 @@ class Board:
         root: The XOR of all fingerprints, or 0 for an empty board.
         sums: The XOR of the fingerprints in each bucket.
         weight: The approximate size of all items, in bytes.
+        note_weight: The share of `weight` that is for notes and tombstones.
+        tally_count: The number of tallies.
+        range_count: The number of ranges of retired notes.
     """
 
     def __init__(self) -> None:
@@ -138,9 +174,13 @@ class Board:
         self._buckets: list[dict[int, Id]] = [{} for _ in range(BUCKETS)]
         self._counters: dict[str, dict[str, Tally]] = {}
         self._deleted: dict[Id, Note] = {}
+        self._retired: dict[str, list[Retired]] = {}  # The ranges of each actor, in order.
         self.root = 0
         self.sums = [0] * BUCKETS
         self.weight = 0
+        self.note_weight = 0
+        self.tally_count = 0
+        self.range_count = 0
 
     def __len__(self) -> int:
         return len(self._items)
@@ -152,6 +192,9 @@ class Board:
 
     def joined(self, item: Item) -> Item:
         """Return an item merged with its stored version, without changing the board."""
+        if isinstance(item, Retired):
+            ranges = [item, *self._touching(item)]
+            return Retired(item.actor, min(map(_FIRST, ranges)), max(map(_LAST, ranges)))
         known = self._items.get(item.id)
         if known is None:
             return item
@@ -161,10 +204,11 @@ class Board:
     def merge(self, item: Item) -> bool:
         """Merge an item, and return whether the board has changed, in which case you should forward the item."""
         joined = self.joined(item)
-        known = self._items.get(item.id)
+        known = self._items.get(joined.id)
         if known is not None and known[0].spelled == joined.spelled:
             return False
-        self.discard(item.id)
+        for replaced in self._touching(joined) if isinstance(joined, Retired) else [joined]:
+            self.discard(replaced.id)
         print_ = fingerprint(joined)
         self._items[joined.id] = joined, print_
         self._buckets[print_ % BUCKETS][print_] = joined.id
@@ -172,9 +216,20 @@ class Board:
         self.weight += joined.weight
         if isinstance(joined, Tally):
             self._counters.setdefault(joined.counter, {})[joined.actor] = joined
-        elif joined.value is None:
-            self._deleted[joined.id] = joined
+            self.tally_count += 1
+        elif isinstance(joined, Retired):
+            insort(self._retired.setdefault(joined.actor, []), joined, key=_FIRST)
+            self.range_count += 1
+        else:
+            self.note_weight += joined.weight
+            if joined.value is None:
+                self._deleted[joined.id] = joined
         return True
+
+    def _touching(self, item: Retired) -> list[Retired]:
+        """Return the stored ranges that overlap a range, or are adjacent to it."""
+        ranges = self._retired.get(item.actor, [])
+        return ranges[bisect_left(ranges, item.first - 1, key=_LAST) : bisect_right(ranges, item.last + 1, key=_FIRST)]
 
     def merge_all(self, other: Board) -> None:
         """Merge all items of another board."""
@@ -193,6 +248,17 @@ class Board:
         self._deleted.pop(which, None)
         if isinstance(item, Tally):
             del self._counters[item.counter][item.actor]
+            self.tally_count -= 1
+            if not self._counters[item.counter]:
+                del self._counters[item.counter]
+        elif isinstance(item, Retired):
+            ranges = self._retired[item.actor]
+            del ranges[bisect_left(ranges, item.first, key=_FIRST)]
+            self.range_count -= 1
+            if not ranges:
+                del self._retired[item.actor]
+        else:
+            self.note_weight -= item.weight
 
     # -- reading ---------------------------------------------------------------------------------------------------
 
@@ -217,11 +283,25 @@ class Board:
 
     def counts(self) -> dict[str, int]:
         """All counters, by name."""
-        return {counter: self.count(counter) for counter in sorted(self._counters) if self._counters[counter]}
+        return {counter: self.count(counter) for counter in sorted(self._counters)}
 
     def tallies(self, actor: str) -> list[Tally]:
         """Return the tallies of one writer id."""
         return [tallies[actor] for tallies in self._counters.values() if actor in tallies]
+
+    def is_retired(self, note: Note) -> bool:
+        """Return whether a note is known to be overwritten or deleted."""
+        ranges = self._touching(Retired(note.stamp.actor, note.serial, note.serial))
+        return any(each.first <= note.serial <= each.last for each in ranges)
+
+    def has_counter(self, counter: str) -> bool:
+        """Return whether anybody has added to a counter."""
+        return counter in self._counters
+
+    @property
+    def entries(self) -> int:
+        """The number of notes, tombstones and counters."""
+        return len(self._items) - self.tally_count - self.range_count + len(self._counters)
 
     @property
     def deleted(self) -> Mapping[Id, Note]:

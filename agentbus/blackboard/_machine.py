@@ -23,11 +23,16 @@ from functools import partial
 from .. import _upward as upward
 from ..errors import BoardFull
 from ._config import BlackboardConfig
-from ._crdt import BUCKETS, MAX_WHOLE, Board, HybridClock, Id, Item, Note, Tally
+from ._crdt import BUCKETS, MAX_WHOLE, Board, HybridClock, Id, Item, Note, Retired, Tally
 from ._model import Add, Ahead, Changed, Effect, Event, Outdone, Packet, PacketKind, Peers, Put, Send
+from ._retirement import Retirement
 
 SLACK = 2
 """The factor by which entries of other nodes may exceed the limits."""
+RANGES_PER_ENTRY = 8
+"""A board keeps this many ranges of retired notes for each of `max_entries`."""
+TALLIES_PER_ENTRY = 32
+"""A board has room for this many tallies for each of `max_entries`."""
 SWEEPS = 100
 """The number of checks for old deletions within `forget_s`."""
 NOTICED_S = 1.0
@@ -68,6 +73,9 @@ class Gossip:
         self._packet = partial(Packet, source=node, life=life)
         self._rng = rng
         self._clock = HybridClock(self.actor, config.max_ahead_s)
+        self._serial = 0  # The last number that this instance has given to a note.
+        self._unsent: set[str] = set()  # The keys whose note was written here, and has not left this node.
+        self._retirement = Retirement(self.board, config.max_entries * RANGES_PER_ENTRY)
         self._others: tuple[str, ...] = ()
         self._news: dict[Id, int] = {}  # The changes to spread, with their remaining rounds.
         self._at = now + rng.random() * config.period_s
@@ -92,6 +100,7 @@ class Gossip:
         self._at = max(self._at + period_s, now + 0.5 * period_s)
         if now >= self._sweep_at:
             self._sweep_at = now + self.config.forget_s / SWEEPS
+            self._retirement.sweep()
             self._forget(wall)
         return list(self._beat())
 
@@ -119,7 +128,18 @@ class Gossip:
     def _put(self, put: Put, wall: float) -> list[Effect]:
         if put.value is None and self.board.note(put.key) is None:
             return []
-        self._write(Note(put.key, self._clock.next(wall), put.value))
+        before = self.board.get(Id(put.key))
+        # Other boards would never learn of an unsent note's number, and would keep a gap in their ranges.
+        reused = before.serial if isinstance(before, Note) and put.key in self._unsent else 0
+        serial = 0 if put.value is None else reused or self._serial + 1
+        self._write(Note(put.key, self._clock.next(wall), put.value, serial))
+        self._serial = max(self._serial, serial)
+        if isinstance(before, Note) and not (reused and serial):
+            self._retirement.replaced(before)
+        if serial:
+            self._unsent.add(put.key)
+        else:
+            self._unsent.discard(put.key)
         return [Changed(put.key)]
 
     def _add(self, add: Add) -> list[Effect]:
@@ -138,20 +158,30 @@ class Gossip:
     def _write(self, item: Item) -> None:
         deletes = isinstance(item, Note) and item.value is None
         if not deletes and not self._has_room(item, 1):
+            board, config = self.board, self.config
             raise BoardFull(
-                f"the board holds {len(self.board)} entries and {self.board.weight} bytes, and its limits are "
-                f"{self.config.max_entries} and {self.config.max_bytes}. Delete notes, which makes room after "
-                f"{self.config.forget_s:g} s, or raise max_entries= and max_bytes= on all nodes. Counters cannot "
-                "be deleted, so keep a growing set of counters in entities."
+                f"the board holds {board.entries} entries, {board.note_weight} bytes of notes and {board.tally_count} "
+                f"tallies, and its limits are {config.max_entries}, {config.max_bytes} and "
+                f"{config.max_entries * TALLIES_PER_ENTRY}. Delete notes, which makes room after "
+                f"{config.forget_s:g} s, or raise max_entries= and max_bytes= on all nodes. Counters cannot be "
+                "deleted, so keep a growing set of counters in entities."
             )
         self.board.merge(item)
         self._tell(item.id)
 
     def _has_room(self, item: Item, times: int) -> bool:
-        known = self.board.get(item.id)
-        grows = item.weight - (known.weight if known else 0)
-        fits = known is not None or len(self.board) < self.config.max_entries * times
-        return fits and (grows <= 0 or self.board.weight + grows <= self.config.max_bytes * times)
+        board, max_entries = self.board, self.config.max_entries * times
+        known = board.get(item.id)
+        match item:
+            case Retired():
+                return board.range_count < max_entries * RANGES_PER_ENTRY
+            case Tally():
+                fits = board.has_counter(item.counter) or board.entries < max_entries
+                return known is not None or (fits and board.tally_count < max_entries * TALLIES_PER_ENTRY)
+            case Note():
+                grows = item.weight - (known.weight if known else 0)
+                fits = known is not None or board.entries < max_entries
+                return fits and (grows <= 0 or board.note_weight + grows <= self.config.max_bytes * times)
 
     # -- gossip ----------------------------------------------------------------------------------------------------
 
@@ -183,7 +213,11 @@ class Gossip:
     def _hear(self, packet: Packet, wall: float) -> Iterator[Effect]:
         if packet.ahead_ms:
             yield Ahead(packet.source, packet.ahead_ms / 1000.0)
+        tombstones: list[Note] = []
         for item in packet.items:
+            if isinstance(item, Note) and self.board.note(item.key) is None and self.board.is_retired(item):
+                tombstones.append(Note(item.key, item.stamp, None))
+                continue
             before = self.board.get(item.id)
             changed = self._take(item, wall)
             if changed and isinstance(item, Note):
@@ -197,6 +231,7 @@ class Gossip:
                     self._tell(item.id)
                 elif self._stands(item):
                     self._count_transmission(item.id)
+        yield from self._answer(packet.source, tombstones, [])
         match packet.kind:
             case PacketKind.BEAT if packet.root is not None and packet.root != self.board.root:
                 yield Send(packet.source, self._packet(kind=PacketKind.BUCKETS, sums=tuple(self.board.sums)))
@@ -253,6 +288,8 @@ class Gossip:
             if chunk and weight + item.weight > self.config.message_bytes:
                 yield chunk
                 chunk, weight = [], 0
+            if isinstance(item, Note):
+                self._unsent.discard(item.key)
             chunk.append(item)
             weight += item.weight
         if chunk:
@@ -278,7 +315,13 @@ class Gossip:
         if joined.weight > self.config.message_bytes or not self._has_room(joined, SLACK):
             self.refused_full += 1
             return False
-        return board.merge(item)
+        before = board.get(item.id)
+        if isinstance(item, Note) and isinstance(before, Note) and before.stamp != item.stamp:
+            self._retirement.replaced(min(before, item, key=lambda note: note.stamp))
+        changed = board.merge(item)
+        if changed and isinstance(item, Note):
+            self._unsent.discard(item.key)
+        return changed
 
     def _forget(self, wall: float) -> None:
         for which in [which for which, note in self.board.deleted.items() if self._forgettable(note, wall)]:

@@ -55,8 +55,7 @@ class Blackboard(Agent):
     ``{realm}.ev.agentbus-wire-v1-BoardGossip.{team}.{node}``, so the broker's permissions can restrict a board to its
     team.
 
-    Allow one entry per counter for each node that runs during a deployment, because a reused id can add to other
-    counters. An id is not reused if its node crashes, is cut off while it stops, or stops within a gossip round of its
+    An id is not reused if its node crashes, is cut off while it stops, or stops within a gossip round of its
     first addition. Neither is it reused if the peer stops at the same moment, or if the round-trip time exceeds 0.9 s.
 
     Args:
@@ -93,12 +92,12 @@ class Blackboard(Agent):
         """Return the board's size and gossip statistics. Raises `NotConnected` before the agent has started."""
         machine, ctx = self.machine, self._here()
         deleted = len(machine.board.deleted)
-        tallies = sum(1 for item in machine.board if item.id.actor)
+        tallies = machine.board.tally_count
         return Status(
             node=ctx.node,
             team=ctx.me,
             root=machine.board.root,
-            notes=len(machine.board) - deleted - tallies,
+            notes=len(machine.board) - deleted - tallies - machine.board.range_count,
             deleted=deleted,
             tallies=tallies,
             bytes=machine.board.weight,
@@ -277,7 +276,7 @@ class Blackboard(Agent):
                 except NotConnected:
                     return  # the next comparison repairs this
                 except PayloadTooLarge as error:
-                    ctx.log.warning("a packet does not fit a message: lower message_bytes=", error=str(error))
+                    ctx.log.error("a packet does not fit a message: lower message_bytes=", error=str(error))
                 else:
                     self._messages += 1
                     self._bytes += message.ByteSize()

@@ -3,8 +3,7 @@
 Tallies can be neither merged nor deleted, because late gossip would bring them back, and they would count twice.
 Instead, a stopping board gives its writer id (the `actor` of its tallies) to one peer, which keeps it as a *spare*.
 After its first addition, a new board searches for a spare. It asks all peers, and claims an id from one that offers it.
-If it gets none, it writes under its own id. A crowded board may lack the room for withheld additions (see below), so it
-fetches a spare in advance.
+If it gets none, it writes under its own id.
 
 Three rules keep the counters exact:
 
@@ -13,7 +12,8 @@ Three rules keep the counters exact:
 2. A board continues an id only if it has exactly the final tallies of the previous writer. A checksum proves that.
 3. Until the search ends, a board's tallies stay on its node. No other node has seen them, so they can be moved.
 
-A crash or a lost packet can lose an id. That costs room on the board, but changes no count.
+A crash or a lost packet can lose an id. That costs memory, but changes no count. Tallies have a limit of their own, so
+lost ids take no room from notes and counters.
 """
 
 from __future__ import annotations
@@ -22,11 +22,10 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from .. import _upward as upward
-from ..errors import BoardFull
 from ._config import BlackboardConfig
 from ._crdt import MAX_WHOLE, Id, Item, Tally, fingerprint
 from ._machine import SLACK, Gossip
-from ._model import Add, Effect, Event, Handover, HandoverStep, Packet, PacketKind, Send, WriterId
+from ._model import Effect, Event, Handover, HandoverStep, Packet, PacketKind, Send, WriterId
 
 SEARCH_ROUNDS = 3
 """The number of gossip rounds for which a board waits for peers that do not answer its search."""
@@ -65,7 +64,6 @@ class IdReusingGossip(Gossip):
         self._contacted = False  # Whether a packet has arrived, even from a node that membership does not list.
         self._started_s = now
         self._knows_team = False  # Whether a tick has happened after `DISCOVERY_S`.
-        self._asked_in_advance = False
 
     def tick(self, now: float, wall: float) -> list[Effect]:
         """Run a gossip round as `Gossip.tick` does, and continue the search."""
@@ -87,6 +85,7 @@ class IdReusingGossip(Gossip):
 
     def flush(self) -> list[Effect]:
         """End the search, and send all recent changes to a few peers."""
+        self._retirement.flush()
         if not self._try_to_choose():
             self._search = None
         targets = self._rng.sample(self._others, min(self.config.fanout, len(self._others)))
@@ -117,30 +116,14 @@ class IdReusingGossip(Gossip):
                 yield from (self._step(node, HandoverStep.ASK) for node in self._others if node not in search.declined)
             else:
                 self._search = None
-        elif search is not None and self._needs_spare_in_advance():
-            self._asked_in_advance = True
-            search.offers.clear()
-            yield from (self._step(node, HandoverStep.ASK) for node in self._others)
         yield from super()._beat()
-
-    def _needs_spare_in_advance(self) -> bool:
-        crowded = 2 * len(self.board) > self.config.max_entries or 2 * self.board.weight > self.config.max_bytes
-        return crowded and self._knows_team and not self._spares and not self._asked_in_advance
-
-    def _add(self, add: Add) -> list[Effect]:
-        """Add to a counter. If a withheld tally does not fit, continue a spare at once, whose tallies already exist."""
-        try:
-            return super()._add(add)
-        except BoardFull:
-            if self._search is None or not any(self._continue(spare) for spare in self._complete_spares()):
-                self._asked_in_advance = False  # A peer may have received a spare since the last request.
-                raise
-        self._search = None
-        return super()._add(add)
 
     def _chunks(self, items: Iterable[Item]) -> Iterator[list[Item]]:
         """Withhold this board's tallies during the search (rule 3). Every outgoing item passes through here."""
-        return super()._chunks(item for item in items if self._search is None or item.id.actor != self.instance)
+        return super()._chunks(item for item in items if not self._is_withheld(item))
+
+    def _is_withheld(self, item: Item) -> bool:
+        return self._search is not None and isinstance(item, Tally) and item.actor == self.instance
 
     def _try_to_choose(self) -> bool:
         """Choose the writer id if a spare is usable or all peers have declined. Return whether that has happened."""
@@ -199,8 +182,7 @@ class IdReusingGossip(Gossip):
             return
         claimed = search.offers[:1]
         if step is HandoverStep.DECLINE:
-            if search.rounds:  # An answer to a request in advance is out of date when the search starts.
-                search.declined.add(source)
+            search.declined.add(source)
             search.offers = [node for node in search.offers if node != source]
         elif source not in search.offers:
             search.offers.append(source)

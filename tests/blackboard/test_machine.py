@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus.blackboard import BlackboardConfig, Note, Stamp, Tally, lan, local, wan
-from agentbus.blackboard._crdt import Id, Item, fingerprint
+from agentbus.blackboard._crdt import Id, Item, Retired, fingerprint
 from agentbus.blackboard._machine import COMPLAINTS
 from agentbus.blackboard._model import Ahead, Outdone, Packet, PacketKind, Send
 from agentbus.errors import BoardFull, ConfigurationError
@@ -330,20 +330,72 @@ def test_what_is_deleted_stays_deleted_and_is_forgotten_in_the_end() -> None:
     world.rounds_until_same()
     assert [len(machine.board.deleted) for machine in world.machines.values()] == [1] * 4
     world.run(40)
-    assert [len(machine.board) for machine in world.machines.values()] == [0] * 4
+    assert [machine.board.entries for machine in world.machines.values()] == [0] * 4
 
 
-def test_who_was_away_for_longer_brings_back_what_was_deleted() -> None:
-    """The price of forgetting, as the guide says it."""
-    world = World("a", "b", config=BlackboardConfig(period_s=1.0, forget_s=50.0))
-    world.put("a", "x", 1)
+@pytest.mark.parametrize("seed", range(8))
+def test_long_partition_keeps_all_deletions_and_all_other_notes(seed: int) -> None:
+    world = World(*"abcd", seed=seed, config=BlackboardConfig(period_s=1.0, forget_s=20.0), loss=0.1, twice=0.1)
+    expected: dict[str, int] = {}
+
+    def write(nodes: str, keys: range, value: int | None) -> None:
+        for key in (f"k{number}" for number in keys):
+            world.put(world.rng.choice(nodes), key, value)
+            expected.pop(key, None)
+            expected.update({} if value is None else {key: value})
+        world.run(12)
+
+    write("abcd", range(12), 1)
     world.rounds_until_same()
-    world.cut = {"b"}
-    world.put("a", "x", None)
-    world.run(60)
+    world.cut = {"c", "d"}
+    write("ab", range(4), 2)
+    write("ab", range(2, 6), None)
+    write("cd", range(7, 9), None)
+    write("cd", range(5, 6), 3)  # It is written after the other side has deleted it.
+    write("cd", range(12, 14), 4)
+    for name in "ab":  # No process that has seen these deletions is left.
+        world.start(name)
+        world.run(25)
+    assert not any(machine.board.deleted for machine in world.machines.values())
     world.cut.clear()
+    world.run(40)
+    assert [machine.board.notes() for machine in world.machines.values()] == [expected] * 4
+
+
+def test_many_deletions_leave_one_range_for_each_writer() -> None:
+    world = World("a", "b", config=BlackboardConfig(period_s=1.0, forget_s=5.0))
+    for number in range(60):
+        for value in (1, 2, 3):
+            world.put("a", f"k{number}", value)
+        world.run(2)
+        world.put("b", f"k{number}", None)
+    world.run(20)
+    assert [list(machine.board) for machine in world.machines.values()] == [
+        [Retired(world.machines["a"].actor, 1, 60)]
+    ] * 2
+
+
+def test_ranges_of_the_oldest_writers_are_dropped_at_the_limit() -> None:
+    world = World("a", config=BlackboardConfig(period_s=1.0, forget_s=5.0, max_entries=1))
+    ranges = [Retired(f"b@{life:x}.0", 1, 5) for life in range(10, 30)]
+    world.hear("a", beat(*ranges))
+    world.run(2)
+    assert set(world.machines["a"].board) == set(ranges[8:16])
+
+
+def test_tallies_of_crashed_nodes_take_no_room_from_notes_and_counters() -> None:
+    world = World("a", "b", config=SMALL)
+    for _ in range(30):
+        for counter in "uvwxyz":
+            world.add("a", counter)
+        world.rounds_until_same()
+        world.start("a")
     world.rounds_until_same()
-    assert world.machines["a"].board.note("x") == 1
+    world.put("a", "note", 1)
+    world.add("a", "new")
+    assert world.machines["a"].board.counts() == dict.fromkeys("uvwxyz", 30) | {"new": 1}
+    world.hear("a", beat(*(Tally("u", f"c@{number}", 1, 0) for number in range(500))))
+    assert world.machines["a"].board.tally_count == 2 * 32 * SMALL.max_entries
 
 
 def test_an_old_deletion_is_taken_where_it_deletes_and_nowhere_else() -> None:
@@ -356,7 +408,7 @@ def test_an_old_deletion_is_taken_where_it_deletes_and_nowhere_else() -> None:
     world.hear("a", beat(old))
     assert board.note("x") is None
     world.run(2)
-    assert len(board) == 0
+    assert board.entries == 0
 
 
 def test_deleting_what_is_not_there_leaves_no_trace() -> None:

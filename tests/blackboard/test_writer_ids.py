@@ -13,7 +13,6 @@ from agentbus.blackboard._codec import decode, encode
 from agentbus.blackboard._crdt import MAX_WHOLE, Board, Tally
 from agentbus.blackboard._model import Add, Effect, Peers, Send
 from agentbus.blackboard._writer_ids import SEARCH_ROUNDS, IdReusingGossip
-from agentbus.errors import BoardFull
 
 
 class Network:
@@ -154,20 +153,3 @@ def test_a_newcomer_on_a_crowded_board_continues_a_spare(max_entries: int) -> No
         network.restart(restarted, successor)
         network.run(8)
     assert {(len(each.board), each.board.count("z")) for each in network.machines.values()} == {(12, 9)}
-
-
-@pytest.mark.parametrize("max_entries", [2, 3])
-def test_a_crowded_board_finds_a_spare_that_appears_later(max_entries: int) -> None:
-    network = Network("abc", config=BlackboardConfig(max_entries=max_entries))
-    network.add("a")
-    network.add("b")
-    network.run(8)
-    network.restart("a", "b")
-    network.run(8)
-    if max_entries == 2:
-        with pytest.raises(BoardFull):
-            network.add("c")
-        network.run(2)
-    network.add("c")
-    network.run(8)
-    assert {(len(each.board), each.board.count("n")) for each in network.machines.values()} == {(2, 3)}

@@ -45,7 +45,7 @@ class BoardStamp(_message.Message):
     def __init__(self, wall_ms: _Optional[int] = ..., logical: _Optional[int] = ..., actor: _Optional[str] = ...) -> None: ...
 
 class BoardNote(_message.Message):
-    __slots__ = ("key", "stamp", "raw", "text", "whole", "real", "truth")
+    __slots__ = ("key", "stamp", "raw", "text", "whole", "real", "truth", "serial")
     KEY_FIELD_NUMBER: _ClassVar[int]
     STAMP_FIELD_NUMBER: _ClassVar[int]
     RAW_FIELD_NUMBER: _ClassVar[int]
@@ -53,6 +53,7 @@ class BoardNote(_message.Message):
     WHOLE_FIELD_NUMBER: _ClassVar[int]
     REAL_FIELD_NUMBER: _ClassVar[int]
     TRUTH_FIELD_NUMBER: _ClassVar[int]
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
     key: str
     stamp: BoardStamp
     raw: bytes
@@ -60,7 +61,18 @@ class BoardNote(_message.Message):
     whole: int
     real: float
     truth: bool
-    def __init__(self, key: _Optional[str] = ..., stamp: _Optional[_Union[BoardStamp, _Mapping]] = ..., raw: _Optional[bytes] = ..., text: _Optional[str] = ..., whole: _Optional[int] = ..., real: _Optional[float] = ..., truth: bool = ...) -> None: ...
+    serial: int
+    def __init__(self, key: _Optional[str] = ..., stamp: _Optional[_Union[BoardStamp, _Mapping]] = ..., raw: _Optional[bytes] = ..., text: _Optional[str] = ..., whole: _Optional[int] = ..., real: _Optional[float] = ..., truth: bool = ..., serial: _Optional[int] = ...) -> None: ...
+
+class BoardRetired(_message.Message):
+    __slots__ = ("actor", "first", "last")
+    ACTOR_FIELD_NUMBER: _ClassVar[int]
+    FIRST_FIELD_NUMBER: _ClassVar[int]
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    actor: str
+    first: int
+    last: int
+    def __init__(self, actor: _Optional[str] = ..., first: _Optional[int] = ..., last: _Optional[int] = ...) -> None: ...
 
 class BoardTally(_message.Message):
     __slots__ = ("counter", "actor", "plus", "minus")
@@ -89,7 +101,7 @@ class BoardHandover(_message.Message):
     def __init__(self, step: _Optional[_Union[BoardHandoverStep, str]] = ..., instance: _Optional[str] = ..., actor: _Optional[str] = ..., generation: _Optional[int] = ..., checksum: _Optional[int] = ...) -> None: ...
 
 class BoardGossip(_message.Message):
-    __slots__ = ("kind", "source", "life", "notes", "tallies", "root", "sums", "opened", "have", "want", "ahead_ms", "handover")
+    __slots__ = ("kind", "source", "life", "notes", "tallies", "root", "sums", "opened", "have", "want", "ahead_ms", "handover", "retired")
     KIND_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     LIFE_FIELD_NUMBER: _ClassVar[int]
@@ -102,6 +114,7 @@ class BoardGossip(_message.Message):
     WANT_FIELD_NUMBER: _ClassVar[int]
     AHEAD_MS_FIELD_NUMBER: _ClassVar[int]
     HANDOVER_FIELD_NUMBER: _ClassVar[int]
+    RETIRED_FIELD_NUMBER: _ClassVar[int]
     kind: BoardGossipKind
     source: str
     life: int
@@ -114,7 +127,8 @@ class BoardGossip(_message.Message):
     want: _containers.RepeatedScalarFieldContainer[int]
     ahead_ms: int
     handover: BoardHandover
-    def __init__(self, kind: _Optional[_Union[BoardGossipKind, str]] = ..., source: _Optional[str] = ..., life: _Optional[int] = ..., notes: _Optional[_Iterable[_Union[BoardNote, _Mapping]]] = ..., tallies: _Optional[_Iterable[_Union[BoardTally, _Mapping]]] = ..., root: _Optional[int] = ..., sums: _Optional[_Iterable[int]] = ..., opened: _Optional[_Iterable[int]] = ..., have: _Optional[_Iterable[int]] = ..., want: _Optional[_Iterable[int]] = ..., ahead_ms: _Optional[int] = ..., handover: _Optional[_Union[BoardHandover, _Mapping]] = ...) -> None: ...
+    retired: _containers.RepeatedCompositeFieldContainer[BoardRetired]
+    def __init__(self, kind: _Optional[_Union[BoardGossipKind, str]] = ..., source: _Optional[str] = ..., life: _Optional[int] = ..., notes: _Optional[_Iterable[_Union[BoardNote, _Mapping]]] = ..., tallies: _Optional[_Iterable[_Union[BoardTally, _Mapping]]] = ..., root: _Optional[int] = ..., sums: _Optional[_Iterable[int]] = ..., opened: _Optional[_Iterable[int]] = ..., have: _Optional[_Iterable[int]] = ..., want: _Optional[_Iterable[int]] = ..., ahead_ms: _Optional[int] = ..., handover: _Optional[_Union[BoardHandover, _Mapping]] = ..., retired: _Optional[_Iterable[_Union[BoardRetired, _Mapping]]] = ...) -> None: ...
 
 class BoardStatusRequest(_message.Message):
     __slots__ = ()
