@@ -135,7 +135,7 @@ async def hire(
             if unpaid is not error:
                 error.add_note(f"the tab could not be paid: {unpaid}")
                 if not isinstance(error, Exception):  # Nobody reads the notes of a cancellation.
-                    logger_of(speaker).warning("a tab could not be paid", seller=listing.agent, error=str(unpaid))
+                    logger_of(speaker).error("a tab could not be paid", seller=listing.agent, error=str(unpaid))
         raise
     await tab._close()
 
