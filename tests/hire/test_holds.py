@@ -61,6 +61,7 @@ def test_tabs_that_share_an_account_spend_all_of_it_and_pay_for_all_work(at_once
             calls = await asyncio.gather(*map(buy_all, tabs)) if at_once else [await buy_all(tab) for tab in tabs]
         assert [await EscrowClient(bank).balance(name) for name in ("shop", "rival")] == [7 + 7 * n for n in calls]
         assert sum(calls) == 98
+        assert at_once or calls == [98, 0]  # The idle tab gives up its slice.
         assert (await audit(bank)).sound
 
     Simulation(seed=1).run(scenario)
