@@ -41,11 +41,21 @@ class Break(NamedTuple):
 
 
 AS_TEXT = "`agentbus.tables.encoding_of`"
+REPLAY = "Add `replay=True`"
 BROKEN_PROGRAMS = [
     Break(
         "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/idempotency.md]",
         "+ book the hotel",
         "`patience_s=0`",
+    ),
+    Break(
+        "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/voting.md]", "needs replay=", REPLAY
+    ),
+    Break("tests/examples/test_districts", "needs replay=", REPLAY),
+    Break(
+        "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/payments.md]",
+        "9500 420",
+        "`disputable=False`",
     ),
     Break("tests/examples/test_energy", "cannot import name 'encoding_of'", AS_TEXT),
     Break(
