@@ -114,7 +114,7 @@ class JobJournal:
         changes = [
             "other chunks" if name == "chunks" else f"{name}={stored.get(name)!r} instead of {value!r}"
             for name, value in self._description.items()
-            if stored.get(name) != value
+            if stored.get(name) != value and (name, value) != ("check", "all")  # A job may become stricter.
         ]
         if changes:
             raise ConfigurationError(
@@ -162,6 +162,12 @@ class JobJournal:
         self._append(
             "paying", tab, number=previous.number, paid=previous.total, proof=previous.proof.hex(), total=total
         )
+        await self.flush()
+
+    async def flush(self) -> None:
+        """Write all records to the disk. The buyer then may pay for the results, or confirm their price."""
+        if self._failure is not None:
+            raise self._failure
         with _file_errors(self.path):
             await asyncio.to_thread(sync_path, self.path)
             if not self._folder_synced:

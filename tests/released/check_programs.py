@@ -41,19 +41,26 @@ class Break(NamedTuple):
 
 
 AS_TEXT = "`agentbus.tables.encoding_of`"
+REPLAY = "Add `replay=True`"
 BROKEN_PROGRAMS = [
     Break(
         "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/idempotency.md]",
         "+ book the hotel",
         "`patience_s=0`",
     ),
-    *(
-        Break(where, "would cosign any history", "Pass `new=True` for the first start of a witness")
-        for where in (
-            "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/audit-log.md]",
-            "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/voting.md]",
-            "tests/examples/test_districts",
-        )
+    Break(
+        "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/audit-log.md]",
+        "would cosign any history",
+        "Pass `new=True` for the first start of a witness",
+    ),
+    Break(
+        "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/voting.md]", "needs replay=", REPLAY
+    ),
+    Break("tests/examples/test_districts", "needs replay=", REPLAY),
+    Break(
+        "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/payments.md]",
+        "9500 420",
+        "`disputable=False`",
     ),
     Break("tests/examples/test_energy", "cannot import name 'encoding_of'", AS_TEXT),
     Break(

@@ -353,7 +353,7 @@ async def test_a_member_that_was_away_for_1000_decisions_catches_up(sim):
     numbers = []
 
     class Away(Member):
-        @enacts(Undo)
+        @enacts(Undo, replay=True)
         async def undo(self, decision, ctx):
             numbers.append(decision.number)
 
@@ -386,7 +386,7 @@ async def test_failed_methods_are_repeated_and_a_checkpoint_keeps_the_position(s
                 raise OSError(failures.pop(0))
             return True
 
-        @enacts(Undo)
+        @enacts(Undo, replay=True)
         async def undo(self, decision, ctx):
             calls.append(decision.number)
             if failures:
@@ -438,7 +438,7 @@ def test_a_clerk_whose_store_lacks_decisions_signs_no_second_history(witnesses_a
 @simulated
 async def test_a_voter_enacts_a_long_backlog_before_it_votes(sim):
     class Slow(Member):
-        @enacts(Use)
+        @enacts(Use, replay=True)
         async def use(self, decision, ctx):
             await asyncio.sleep(1)
             self.seen.append(decision.number)
@@ -458,7 +458,7 @@ async def test_an_enacts_method_can_propose_and_can_await_a_cancelled_task(sim):
     outcomes = []
 
     class Busy(Member):
-        @enacts(Use)
+        @enacts(Use, replay=True)
         async def use(self, decision, ctx):
             if not outcomes:
                 outcomes.append("cancelled")
@@ -483,17 +483,21 @@ async def test_a_voter_reports_unknown_fields_of_a_decision_and_a_position_in_an
     ahead.enacted = 7
     await sim.node("clerk", agents={"clerk": clerk(), "older": older, "ahead": ahead})
     await sim.sleep(5)
-    assert older.seen == [(0, 5)]
-    assert [entry["number"] for entry in logged(sim, "a decision has fields")] == [0]
+    assert older.seen == []
+    assert [entry["agent"] for entry in logged(sim, "cannot be enacted")] == ["older"]
     assert {entry["agent"] for entry in logged(sim, "ahead of the log")} == {"ahead"}
 
 
 @simulated
-async def test_the_clerk_warns_of_a_threshold_under_a_short_type_name(sim):
-    charter = replace(CHARTER, needed_for={"Use": 4})
-    hall = await sim.node("hall", agents={**witnesses(), "clerk": clerk(charter)})
-    await submit(hall, ballot(Use(), charter=charter))
-    assert [entry["full_name"] for entry in logged(sim, "needed_for")] == ["votetest.Use"]
+async def test_the_clerk_refuses_a_type_whose_threshold_lacks_the_right_package(sim):
+    charter = replace(CHARTER, needed=1, needed_for={"Use": 4, "other.Undo": 4, "other.Charter": 4})
+    hall = await sim.node("hall", agents={**witnesses(), "clerk": clerk(charter), "north": Member("north", charter)})
+    for value in (Use(), Undo()):
+        with pytest.raises(Refused, match=f"needed_for names 'votetest.{type(value).__name__}'"):
+            await propose(hall, charter, value, key=NORTH)
+    corrected = replace(charter, needed_for={"votetest.Use": 1, "Use": 4})
+    assert await propose(hall, charter, corrected, key=NORTH)
+    assert await propose(hall, corrected, Use(), key=NORTH)
 
 
 @pytest.mark.parametrize("seed", range(4))
