@@ -6,6 +6,7 @@ import os
 from collections.abc import Generator, Iterable
 from contextlib import contextmanager
 
+from ..errors import ConfigurationError
 from ..observability._loggers import get_logger
 
 JOIN = "AGENTBUS_JOIN"
@@ -43,10 +44,23 @@ def warn_of_ignored_token(url: str | None) -> None:
 def uses_environment(url: str | None) -> bool:
     """Return whether the environment has credentials, and no URL overrides them.
 
-    A realm's servers use TLS, so only another scheme in ``AGENTBUS_URL`` overrides a join token.
+    A realm's servers use TLS, so ``tls://`` in ``AGENTBUS_URL`` names a server of the join token's realm. ``memory://``
+    overrides the credentials, because such a node reaches nothing outside its process.
+
+    Raises:
+        ConfigurationError: ``AGENTBUS_URL`` names a broker at which the node would run without its identity.
     """
     if url:
         return False
-    if variable := os.environ.get("AGENTBUS_URL"):
-        return variable.startswith("tls://") and bool(join_setting())
-    return bool(join_setting() or os.environ.get(IDENTITY))
+    credentials = JOIN if join_setting() else IDENTITY if os.environ.get(IDENTITY) else ""
+    broker = os.environ.get("AGENTBUS_URL")
+    if not credentials or not broker:
+        return bool(credentials)
+    if broker.startswith("tls://"):
+        return credentials == JOIN
+    if broker.startswith("memory://"):
+        return False
+    raise ConfigurationError(
+        f"{credentials} names a realm with identities, but AGENTBUS_URL does not start with tls://, so the node would "
+        "run without an identity. Unset one of the two variables."
+    )

@@ -20,14 +20,16 @@ VARIABLES = {
     "AGENTBUS_IDENTITY": (
         "none",
         "The identity file for commands, unless `--identity` is given. `run` and `Node` use the file if its role is "
-        "`agent`, unless they get a URL, a transport or an identity, or `AGENTBUS_URL` is set.",
+        "`agent`, unless they get a URL, a transport or an identity, or `AGENTBUS_URL` starts with `tls://` or "
+        "`memory://`. With any other `AGENTBUS_URL`, they raise `ConfigurationError`.",
     ),
     "AGENTBUS_JOIN": (
         "none",
         "A join token, or the path of a file with a token, with which `agentbus run` enrolls its node. `run`, `Node` "
-        "and `agentbus gateway` use the token unless they have a URL, a transport or an identity, or `AGENTBUS_URL` is "
-        "set. They still use the token if `AGENTBUS_URL` starts with `tls://`. If the token lists that server, they "
-        "use all of the token's servers. Otherwise, they connect to that URL, such as a site's server.",
+        "and `agentbus gateway` use the token unless they have a URL, a transport or an identity. If `AGENTBUS_URL` "
+        "starts with `tls://` and the token lists that server, they use all of the token's servers. Otherwise, they "
+        "connect to that URL, such as a site's server. `memory://` overrides the token, and any other scheme raises "
+        "`ConfigurationError`.",
     ),
     "AGENTBUS_NOTIFY": ("none", "The URL of the dashboard's webhook, unless `--notify` or `--notify-file` is given."),
     "AGENTBUS_SEED": (

@@ -12,7 +12,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 from structlog.testing import capture_logs
 
-from agentbus import Agent, Node, rpc
+from agentbus import Agent, Node, rpc, run
 from agentbus.errors import ConfigurationError, Refused
 from agentbus.gateways import Gateway
 from agentbus.gateways._clients_file import add_client
@@ -25,7 +25,7 @@ from tests.cli.commands import agentbus, end, environment, line, start
 pytestmark = pytest.mark.slow
 
 PROGRAM = """
-from agentbus import Agent, Node, on_start, run
+from agentbus import Agent, Node, on_start, run, run
 
 class Shop(Agent):
     @on_start
@@ -104,8 +104,19 @@ async def test_token_is_used_only_with_a_tls_url_in_the_environment(fleet, monke
     async with Node(agents=[Shop()]) as node:
         assert node.transport.url == alias != url
     assert Node(url).subjects.realm == "default"
-    monkeypatch.setenv("AGENTBUS_URL", url.replace("tls:", "nats:"))
-    assert Node().subjects.realm == "default"
+
+
+@pytest.mark.parametrize("variable", ["AGENTBUS_JOIN", "AGENTBUS_IDENTITY"])
+@pytest.mark.parametrize("url", ["nats://ada:secret@127.0.0.1:1", "embedded://"])
+async def test_credentials_conflict_with_a_url_without_identities_in_the_environment(monkeypatch, variable, url):
+    monkeypatch.setenv(variable, "credentials")
+    monkeypatch.setenv("AGENTBUS_URL", url)
+    with pytest.raises(ConfigurationError, match=f"{variable} .* AGENTBUS_URL .* Unset one") as raised:
+        Node()
+    assert "secret" not in str(raised.value)
+    with pytest.raises(ConfigurationError, match="Unset one"):
+        await asyncio.to_thread(run, Shop())
+    assert Node("nats://127.0.0.1:1").subjects.realm == "default"
 
 
 async def test_identity_file_serves_one_node_at_a_time_and_only_as_an_agent(fleet, monkeypatch, tmp_path):
@@ -194,7 +205,7 @@ async def test_removed_agent_leaves_the_enrolment(fleet, monkeypatch, home):
 
 
 RESTARTING = """
-from agentbus import Agent, run
+from agentbus import Agent, run, run
 from agentbus.runtime import _run_entry_point
 from agentbus.runtime._process_restart import RestartRequested
 
