@@ -40,7 +40,7 @@ def read_join_token(setting: str) -> JoinToken:
         if not os.path.exists(setting):  # The value is not shown, because it may be a part of a token.
             raise ConfigurationError(
                 f"{JOIN} is neither a join token, which starts with {PREFIX!r}, nor the path of a file with a token. "
-                "Print a token with: agentbus realm join-token DIR"
+                "Print a token with: agentbus realm join-token DIR --agent NAME"
             )
         setting = read_secret(setting, "write a join token into it").strip()
     return JoinToken.decode(setting)

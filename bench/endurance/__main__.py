@@ -48,7 +48,8 @@ def set_up(market: Market) -> None:
         market.copy_file(host)
         market.start_server(host)
     _insist(market, "python -m bench.endurance.small_log")
-    machines.variables["TOKEN"] = re.findall(r"\S{500,}", _insist(market, "agentbus realm join-token prod"))[0]
+    output = _insist(market, "agentbus realm join-token prod --agent '*'")
+    machines.variables["TOKEN"] = re.findall(r"\S{500,}", output)[0]
     for host in HOSTS:
         machines.start(host, f"{_RUN} --heal --hang-timeout 60s {module}:Worker {module}:Orders {module}:Books")
     machines.start(OPERATOR, f"{_RUN} {module}:Customers")

@@ -36,8 +36,8 @@ AGENTS = {
 class Market:
     """Types the manual's commands, and observes the riders, the till and the nodes' identities.
 
-    The commands change in three ways. ``scp`` becomes a local copy, the servers get ``--valid``, and the nodes run the
-    agents of the ride market.
+    The commands change in four ways. ``scp`` becomes a local copy, the servers get ``--valid``, the join token admits
+    any agent, and the nodes run the agents of the ride market.
 
     Attributes:
         typed: The steps that have been carried out. Commands that only observe are not steps.
@@ -84,7 +84,8 @@ class Market:
             case ["scp", source, target]:
                 shutil.copy(machines.home(step.machine) / source, machines.home(target.removesuffix(":")))
             case ["agentbus", "realm", "init", *_]:
-                machines.variables["TOKEN"] = re.findall(r"\S{500,}", machines.run(step.machine, step.command))[0]
+                output = machines.run(step.machine, f"{step.command} --agent '*'")
+                machines.variables["TOKEN"] = re.findall(r"\S{500,}", output)[0]
             case ["agentbus", "server", _]:
                 log = machines.start(step.machine, f"{step.command} --valid {self.valid_s}")
                 self._server_logs[step.machine] = log

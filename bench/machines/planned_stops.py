@@ -75,7 +75,7 @@ class Installation:
         """Start the servers and the workers at the same time, as an orchestrator does, and then the clients."""
         port = free_cluster_port()
         await self._run(f"realm init prod --cluster 3 --host 127.0.0.1 --port {port} --entity accounts")
-        self._token = (await self._run("realm join-token prod")).split()[0]
+        self._token = (await self._run("realm join-token prod --agent=*")).split()[0]
         self._servers = {number: await self._start_server(number) for number in SERVERS}
         self._workers = list(await asyncio.gather(*(self._start_worker() for _ in range(mixed_work.WORKERS))))
         await self._until_current()

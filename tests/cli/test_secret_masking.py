@@ -70,7 +70,7 @@ async def values(folder, monkeypatch):
     if not (folder / "token").exists():
         await agentbus("realm", "init", "prod", "--host", "127.0.0.1", "--port", str(free_port()), cwd=folder)
         await agentbus("identity", "enroll", "admin.id", "--realm-dir", "prod", "--node", "admin", cwd=folder)
-        (folder / "token").write_text((await agentbus("realm", "join-token", "prod", cwd=folder)).out)
+        (folder / "token").write_text((await agentbus("realm", "join-token", "prod", "--agent=*", cwd=folder)).out)
         CHARTER.save(folder / "charter.toml")
     keys = (path.read_text() for path in folder.rglob("*") if path.suffix in (".pem", ".key"))
     return {

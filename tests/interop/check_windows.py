@@ -55,7 +55,7 @@ def secure_server(folder: Path) -> Generator[str]:
     agentbus, port, log = [sys.executable, "-m", "agentbus"], str(free_cluster_port(1)), folder / "server.log"
     options = {"cwd": folder, "env": os.environ | {"AGENTBUS_HOME": str(folder / "home")}}
     init = [*agentbus, "realm", "init", "prod", "--host", "127.0.0.1", "--listen", "127.0.0.1", "--port", port]
-    token = json.loads(subprocess.check_output([*init, "--json"], **options))["join_token"]
+    token = json.loads(subprocess.check_output([*init, "--agent", "*", "--json"], **options))["join_token"]
     serve = [*agentbus, "server", "prod/127.0.0.1.server", "--json"]
     with log.open("w") as output, subprocess.Popen(serve, stdout=output, **options) as server:
         try:

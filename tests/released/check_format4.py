@@ -105,7 +105,7 @@ async def test_machines_continue_with_their_files_their_data_and_their_tokens(wr
             await check_entries(node)
         await check_refused(tokens["replaced"], "replaced")
         await check_refused(tokens["shop"], "idle")
-        async with joined(await command("realm join-token realm"), "format4:Idle", "latest"):
+        async with joined(await command("realm join-token realm --agent idle"), "format4:Idle", "latest"):
             await command("backup again.backup --realm-dir realm")
 
 
@@ -115,5 +115,6 @@ async def test_a_backup_with_identities_is_restored_on_empty_machines(written):
     async with machines("restored"), joined(written.tokens["shop"], "format4:Shop", "new"), format4.customer() as node:
         await check_entries(node)
         await check_refused(written.tokens["replaced"], "replaced")
-        async with joined(await command("realm join-token restored-realm"), "format4:Idle", "after-restore"):
+        token = await command("realm join-token restored-realm --agent idle")
+        async with joined(token, "format4:Idle", "after-restore"):
             await command("backup restored.backup --realm-dir restored-realm")

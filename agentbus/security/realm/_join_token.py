@@ -29,7 +29,7 @@ PREFIX = "abjoin1."
 _GRANT, _PROOF = b"agentbus join grant v1\0", b"agentbus join proof v1\0"
 _GRANT_V2 = b"agentbus join grant v2\0"
 _MAX_BYTES = 1 << 20
-NEW_TOKEN = "Create a new token with: agentbus realm join-token DIR"
+NEW_TOKEN = "Create a new token with: agentbus realm join-token DIR --agent NAME"
 
 
 def granting_key(join_key: str) -> KeyPair:
@@ -151,7 +151,7 @@ def check_token_proof(proof: bytes, application: bytes, names: Sequence[str], gr
     if grant.names and (others := [name for name in names if name not in grant.names]):
         raise Refused(
             f"the join token allows only the agents {', '.join(grant.names)}, and not "
-            f"{', '.join(others)}. {NEW_TOKEN} --agent NAME, and add --heal for the self-healing services."
+            f"{', '.join(others)}. {NEW_TOKEN}, and add --heal for the self-healing services."
         )
 
 

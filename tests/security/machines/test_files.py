@@ -30,7 +30,8 @@ from tests.file_access import is_private
 @pytest.fixture
 def three(default_sync, tmp_path, capsys):
     """The folder of a realm for the hosts a, b and c, and what `realm init` has printed."""
-    assert main(["realm", "init", str(tmp_path / "prod"), *("--host=a", "--host=b", "--host=c"), "--json"]) == 0
+    hosts = ("--host=a", "--host=b", "--host=c")
+    assert main(["realm", "init", str(tmp_path / "prod"), *hosts, "--agent=shop", "--json"]) == 0
     return RealmFolder(tmp_path / "prod"), json.loads(capsys.readouterr().out)
 
 
@@ -119,6 +120,33 @@ def test_single_servers_data_is_not_given_to_a_cluster(tmp_path):
 def test_server_options_are_refused_beside_a_file(three, capsys):
     assert main(["server", str(three[0].folder / "a.server"), "--port", "1"]) == 2
     assert "--port cannot be combined with a machine file" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("subcommand", ["init", "join-token"])
+@pytest.mark.parametrize(
+    ("options", "names"),
+    [
+        (["--agent=shop"], {"shop"}),
+        (["--agent=shop", "--heal"], {"shop", "membership", "detection", "healer"}),
+        (["--agent=shop", "--agent=*", "--heal"], set()),
+    ],
+)
+def test_token_admits_any_agent_only_with_an_explicit_star(tmp_path, capsys, subcommand, options, names):
+    folder = str(tmp_path / "prod")
+    if subcommand == "join-token":
+        assert main(["realm", "init", folder, "--json"]) == 0
+        assert "join_token" not in json.loads(capsys.readouterr().out)
+    assert main(["realm", subcommand, folder, *options, "--json"]) == 0
+    assert {*JoinToken.decode(json.loads(capsys.readouterr().out)["join_token"]).terms.names} == names
+
+
+@pytest.mark.parametrize("words", ["join-token prod", "join-token prod --replace", "init other --heal"])
+def test_token_without_agents_is_refused_before_anything_changes(three, tmp_path, capsys, monkeypatch, words):
+    monkeypatch.chdir(tmp_path)
+    before = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
+    assert main(["realm", *words.split()]) == 2
+    assert "Pass --agent NAME" in capsys.readouterr().err
+    assert {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()} == before
 
 
 def test_token_survives_line_breaks_and_a_damaged_token_is_refused(three):

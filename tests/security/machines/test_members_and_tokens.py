@@ -65,8 +65,8 @@ async def keys(run):
     return {each["key"]: each for each in (await run("realm show realm"))[0]["members"]}
 
 
-async def new_token(run, options=""):
-    return JoinToken.decode((await run(f"realm join-token realm {options}"))[0]["join_token"])
+async def new_token(run, options="", agent="*"):
+    return JoinToken.decode((await run(f"realm join-token realm --agent {agent} {options}"))[0]["join_token"])
 
 
 @pytest.mark.sampled(1)
@@ -211,7 +211,7 @@ async def test_rights_of_an_earlier_token_are_not_renewed(fleet, run):
 
 
 async def test_token_carries_its_expiry_and_the_gateway_mark(fleet, run):
-    token = await new_token(run, "--valid 1h --gateway --agent gateway")
+    token = await new_token(run, "--valid 1h --gateway", agent="gateway")
     assert token.terms.expires_s == token.joiner.enrolled.expires_s == token.joiner.enrolled.issued_s + 3600
     held = await fleet.renew(await enrolled(token, "front", "gateway"))
     assert held.enrolled.gateway
@@ -226,7 +226,7 @@ async def test_token_carries_its_expiry_and_the_gateway_mark(fleet, run):
 
 
 async def test_token_without_a_chosen_expiry_shows_its_ten_years(fleet, run):
-    (created,) = await run("realm join-token realm")
+    (created,) = await run("realm join-token realm --agent shop")
     listed = {each["id"]: each["expires"] for each in await run("realm join-token realm --list")}
     assert listed[created["id"]] == created["expires"]
     assert datetime.fromisoformat(created["expires"]).timestamp() == pytest.approx(now() + 3650 * DAY_S, abs=3 * DAY_S)

@@ -1,7 +1,7 @@
 """Create and manage a secure realm, in which the broker checks the identity and permissions of every node.
 
-'init' creates the keys, the certificates and a file for each machine, and prints a join token. docs/deployment.md has
-the next steps.
+'init' creates the keys, the certificates and a file for each machine, and prints a join token if you pass --agent.
+docs/deployment.md has the next steps.
 """
 
 from __future__ import annotations
@@ -111,10 +111,10 @@ def _init_words(parser: ArgumentParser) -> None:
         default="",
         help="the address to listen on (default: 0.0.0.0 for several hosts, otherwise 127.0.0.1)",
     )
+    _join_token.add_token_agents(parser)
 
 
 def _init(arguments: Namespace) -> int:
-
     from agentbus.security.realm._creation import create
     from agentbus.security.realm._server_folders import is_loopback
 
@@ -123,6 +123,7 @@ def _init(arguments: Namespace) -> int:
     layout = layout_of(arguments)
     servers = arguments.cluster or len(arguments.host) or 1
     check_new_realm(layout, servers)
+    agents = _join_token.token_agents(arguments) if arguments.agent or arguments.heal else None
     realm = create(
         arguments.folder,
         layout,
@@ -133,7 +134,8 @@ def _init(arguments: Namespace) -> int:
         listen=arguments.listen,
         admission=demands_of(arguments),
     )
-    tell(arguments, {**files_of(realm), "join_token": _join_token.new_token(realm)})
+    token = {} if agents is None else {"join_token": _join_token.new_token(realm, agents)}
+    tell(arguments, {**files_of(realm), **token})
     if len({*arguments.host}) == 1 and not arguments.listen and not is_loopback(arguments.host[0]):
         note(
             "The server listens only on 127.0.0.1. For nodes on other machines, create the realm with --listen 0.0.0.0"
@@ -365,7 +367,7 @@ def _rotate(arguments: Namespace) -> int:
         note(f"Before you rotate this role again, check that no node is behind: {doctor}")
     else:
         when = "now" if removes_key else "before you rotate this role again"
-        note(f"Give the nodes a new join token {when}. Print one with: agentbus realm join-token DIR")
+        note(f"Give the nodes a new join token {when}. Print one with: agentbus realm join-token DIR --agent NAME")
     return 0
 
 

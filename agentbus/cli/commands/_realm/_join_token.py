@@ -44,14 +44,7 @@ def configure(parser: ArgumentParser) -> None:
     )
     parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
     add_address(parser)
-    parser.add_argument(
-        "--agent",
-        action="append",
-        default=[],
-        metavar="NAME",
-        help="limit the token to this agent; repeatable (default: any agent)",
-    )
-    add_heal_names(parser)
+    add_token_agents(parser)
     parser.add_argument(
         "--gateway", action="store_true", help="trust the token's nodes to set the end user of a message (ctx.user)"
     )
@@ -81,8 +74,31 @@ def configure(parser: ArgumentParser) -> None:
     )
 
 
-def execute(arguments: Namespace) -> int:
+def add_token_agents(parser: ArgumentParser) -> None:
+    """Add ``--agent`` and ``--heal``, which `token_agents` reads."""
+    parser.add_argument(
+        "--agent",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="an agent that the join token's nodes may host, or '*' for any agent; repeatable, and required for a "
+        "new token",
+    )
+    add_heal_names(parser)
 
+
+def token_agents(arguments: Namespace) -> list[str]:
+    """Return the agents to which a new token is limited. The list is empty if the token allows any agent."""
+    if not arguments.agent:
+        raise UsageError(
+            "a join token must list the agents that its nodes may host. Pass --agent NAME for each agent, or "
+            "--agent '*' to let anybody with the token act as any agent"
+        )
+    names = [name if name == "*" else check_name(name, "agent") for name in agent_names(arguments)]
+    return [] if "*" in names else names
+
+
+def execute(arguments: Namespace) -> int:
     if arguments.with_nodes and arguments.revoke is None:
         raise UsageError("--with-nodes requires --revoke ID")
     if not arguments.list and arguments.revoke is None:
@@ -101,9 +117,7 @@ def _create(arguments: Namespace) -> int:
         raise UsageError(f"the label is too long. Use at most {MAX_LABEL} characters")
     if arguments.valid is not None and not 0 < arguments.valid <= JOINER_S:
         raise UsageError(f"--valid is out of range. Use 1s to {JOINER_S // 86400}d")
-    if arguments.heal and not arguments.agent:
-        raise UsageError("--heal requires --agent. A token without --agent already allows all agents")
-    names = [check_name(name, "agent") for name in agent_names(arguments)]
+    names = token_agents(arguments)
     realm, delivered = open_realm(arguments.folder, arguments.url), True
     if arguments.replace:
         replace_join_key(realm.folder)
@@ -120,7 +134,7 @@ def _create(arguments: Namespace) -> int:
 
 
 def new_token(
-    realm: RealmFolder, names: Sequence[str] = (), *, label: str = "", valid_s: int = 0, gateway: bool = False
+    realm: RealmFolder, names: Sequence[str], *, label: str = "", valid_s: int = 0, gateway: bool = False
 ) -> str:
     """Create a join token, add it to the folder's list, and return its text."""
     from agentbus.security._credentials import Credentials

@@ -115,7 +115,7 @@ def shared(realm: RealmFolder, consequence: str, *, timeout_s: float = CONNECT_S
         if not run_async(share(realm, int(time()), timeout_s=timeout_s)):
             note(
                 f"warning: the join key was replaced in another copy of {realm.folder}, so this copy's join tokens do "
-                "not work. Use that copy, or run agentbus realm join-token with --replace."
+                "not work. Use that copy, or run agentbus realm join-token with --replace and --agent."
             )
     except ConnectionFailed as error:
         command = folder_command(realm, "realm", "push")
@@ -133,7 +133,7 @@ def copy_machine_files(realm: RealmFolder, reason: str = "") -> None:
 
 def addresses_changed(realm: RealmFolder, old_urls: Collection[str] | None = None) -> None:
     """Explain what to do about the old server addresses in join tokens and identities."""
-    command = folder_command(realm, "realm", "join-token")
+    command = folder_command(realm, "realm", "join-token") + " --agent NAME"
     if old_urls is not None and {*old_urls}.isdisjoint(realm.state.server_urls.values()):
         note(
             "warning: all servers have new addresses. Existing join tokens, identities and copies of joiner.id list "
