@@ -20,6 +20,7 @@ from typing import Any, Self
 from agentbus import Node
 from agentbus._inspection._uplinks import reaches
 from agentbus.cli._main import parse
+from agentbus.messaging._sites._site_server_config import server_name
 from agentbus.security import Identity, KeyPair
 from agentbus.security.enroller import Enroller
 from agentbus.security.realm import RealmFolder, Wanted
@@ -27,6 +28,7 @@ from agentbus.testing._nats_cluster import free_ports
 from agentbus.testing._tcp_relays import close_listener
 from agentbus.transports.embedded._guardian_launcher import find_server
 from agentbus.transports.embedded._server_guardian import die_with_parent
+from agentbus.transports.nats._local_passwords import password_file
 from agentbus.transports.nats._transport import NatsTransport
 
 from .waiting import poll_until
@@ -138,6 +140,7 @@ class SiteNetwork:
     async def __aenter__(self) -> Self:
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(lambda: [self.kill(place) for place in [*self._processes]])
+            stack.callback(self._forget_passwords)
             await stack.enter_async_context(self._stack)
             await self._start_hub()
             for site in self._first_sites:
@@ -150,6 +153,12 @@ class SiteNetwork:
 
     async def __aexit__(self, *_: object) -> None:
         await self._outer.aclose()
+
+    def _forget_passwords(self) -> None:
+        """Remove the files that `agentbus site` has written outside the folder."""
+        for place, port in self._ports.items():
+            with contextlib.suppress(OSError):
+                password_file(server_name(place), port).unlink()
 
     async def _start_hub(self) -> None:
         init = ["site", "init", self.folder, "--hub", f"{HOST}:{self.leaf_port}"]
@@ -188,7 +197,10 @@ class SiteNetwork:
         return self.folder / "servers" / "1" if self.secure else self.folder / "hub"
 
     def url(self, place: str) -> str:
-        return f"{'tls' if self.secure else 'nats'}://{HOST}:{self._ports[place]}"
+        """Return the URL of a server. Without identities, it contains the password."""
+        if self.secure:
+            return f"tls://{HOST}:{self._ports[place]}"
+        return (self.home(place) / "url").read_text().strip()
 
     def log(self, place: str) -> str:
         return (self.home(place) / "server.log").read_text()

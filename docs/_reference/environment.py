@@ -38,7 +38,8 @@ VARIABLES = {
     ),
     "AGENTBUS_HOME": (
         "`$XDG_STATE_HOME/agentbus`, or `~/.local/state/agentbus`",
-        "The folder for the data of embedded servers and of machine files, and for the identities of joined nodes.",
+        "The folder for the data of embedded servers and of machine files, for the identities of joined nodes, "
+        "and for the passwords of hubs and sites.",
     ),
     "AGENTBUS_CONTENT": (
         "`content` in the folder of `AGENTBUS_HOME`",

@@ -56,7 +56,8 @@ async def test_embedded_server_syncs_even_in_an_old_folder(default_sync, tmp_pat
             assert json.load(page)["jetstream"]["config"]["sync_always"] is True
 
 
-def test_plain_hub_and_site_sync_and_an_update_adds_the_setting(default_sync, tmp_path):
+def test_plain_hub_and_site_sync_and_an_update_adds_the_setting(default_sync, tmp_path, monkeypatch):
+    monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path / "home"))
     hub = PlainSiteFolder.create(tmp_path, "shop", "127.0.0.1:7422", listen="127.0.0.1", port=4222)
     assert intervals(tmp_path) == ["always"]
     hub.write_site("north", SITE)

@@ -43,6 +43,11 @@ def settings(path):
     return {key: json.loads(value) for key, _, value in lines if key.isidentifier()}
 
 
+@pytest.fixture(autouse=True)
+def home(tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path_factory.mktemp("home")))
+
+
 @pytest.fixture
 def hub(tmp_path):
     run("site", "init", tmp_path, "--hub", "hub.example:7422", "--realm", "shop")

@@ -21,7 +21,7 @@ from agentbus.sharding import Journal, ShardJob
 from agentbus.storage import Bucket, Put
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transport import StreamLimits
-from bench._harness.site_network import HOST, PatientNode, SiteNetwork, Uplink
+from bench._harness.site_network import PatientNode, SiteNetwork, Uplink
 from bench._harness.waiting import poll_until
 from tests.runtime.singletons.test_stable_ids import Books, Order, Shop
 from tests.runtime.singletons.till import Till, pay
@@ -199,11 +199,12 @@ async def test_a_node_probes_after_a_reconnect_and_then_periodically(tmp_path, m
     async with SiteNetwork(tmp_path, sites=()) as network, network.connection("hub") as observer:
         observer.subscribe("default.log.probe", lambda *message: probes.append(message))
         await observer.flush()
-        proxy = Uplink(*free_ports(1), int(network.url("hub").rpartition(":")[2]))
+        host, _, port = network.url("hub").rpartition(":")
+        proxy = Uplink(*free_ports(1), int(port))
         await proxy.open()
         async with contextlib.AsyncExitStack() as stack:
             stack.push_async_callback(proxy.close)
-            node = await stack.enter_async_context(PatientNode(f"nats://{HOST}:{proxy.port}"))
+            node = await stack.enter_async_context(PatientNode(f"{host}:{proxy.port}"))
             await node.streams.ensure()
             await poll_until(lambda: probes)
             proxy.cut()

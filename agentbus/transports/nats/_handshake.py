@@ -30,6 +30,7 @@ from nats.aio.transport import TcpTransport
 from ...errors import ConfigurationError, NotConnected, Unauthorized
 from ._broker_url import Endpoint, EndpointServer
 from ._connection import ConnectionOwner, NatsConnection
+from ._local_passwords import USER, find_password
 from ._protocol_parser import SubscriptionLookup
 
 MAX_BYTES = 1 << 20
@@ -102,9 +103,11 @@ class _Handshake(Client):
     def __init__(self, server: EndpointServer) -> None:
         super().__init__()
         self._server = server
+        self._anonymous = False
 
     async def open(self, endpoint: Endpoint, name: str, context: ssl.SSLContext | None, timeout_s: float) -> None:
         server = self._server
+        self._anonymous = not (server.user or server.token or endpoint.creds_file or endpoint.nkey_seed or endpoint.jwt)
         options: dict[str, Any] = {
             "user": server.user or None,
             "password": server.password if server.user else None,
@@ -189,7 +192,18 @@ class _Handshake(Client):
                 peer.context.check_names(peer, self._server.host, self._server_info)
         if self._signature_cb is not None and "nonce" in self._server_info:
             check_nonce(self._server_info["nonce"], self._server.where)
+        if writer is not None and self._anonymous and self._server_info.get("auth_required"):
+            self._use_local_password(writer)
         return super()._connect_command()
+
+    def _use_local_password(self, writer: asyncio.StreamWriter) -> None:
+        """Log in to a hub or a site that this user has configured on this machine."""
+        own, peer = writer.get_extra_info("sockname"), writer.get_extra_info("peername")
+        if own is None or peer is None:
+            raise _closed(self._server.where)
+        name = str(self._server_info.get("server_name", ""))
+        if password := find_password(name, self._server.port, own_address=own[0], peer_address=peer[0]):
+            self.options.update(user=USER, password=password)
 
 
 class _ClientConnection(NatsConnection):
@@ -327,7 +341,10 @@ def _refused(text: str, where: str, *, identity: bool) -> Exception:
             "identity enroll to create a new identity."
         )
     if any(word in text.lower() for word in _DENIED):
-        return Unauthorized(f"{where} refused the credentials ({text}): check user and password, token or creds")
+        return Unauthorized(
+            f"{where} refused the credentials ({text}): check user and password, token or creds. For a hub or a site, "
+            "set AGENTBUS_URL to the content of the file 'url' in the server's folder."
+        )
     return NotConnected(f"{where} refused the connection: {text}")
 
 

@@ -7,9 +7,9 @@ from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from agentbus._support._file_operations import sync_tree
+from agentbus._support._file_operations import replace_file, sync_tree
 from agentbus.errors import ServerFailed
-from agentbus.messaging._sites._config_syntax import config_text, overridden, parse_config
+from agentbus.messaging._sites._config_syntax import Settings, config_text, overridden, parse_config
 from agentbus.transports.embedded._guardian_launcher import find_server
 from agentbus.transports.embedded._server_guardian import file_tail, free_port
 from agentbus.transports.embedded._server_launcher import launch_server, until_listening
@@ -20,7 +20,9 @@ _CONFIG, _OUTPUT = "seeding.conf", "seeding.out"
 
 @asynccontextmanager
 async def offline_server(folder: Path) -> AsyncGenerator[str]:
-    """Run the server of a site's folder on a free loopback port, without its uplink. Yields ``HOST:PORT``.
+    """Run the server of a site's folder on a free loopback port, without its uplink.
+
+    Yields ``HOST:PORT``, after ``USER:PASSWORD@`` if the server requires a password.
 
     Raises:
         ServerFailed: The server did not start.
@@ -29,7 +31,7 @@ async def offline_server(folder: Path) -> AsyncGenerator[str]:
     settings = parse_config(path.read_text("utf-8"), path)
     settings.pop("leafnodes", None)
     port = free_port("127.0.0.1", 0)
-    (folder / _CONFIG).write_text(config_text(overridden(settings, {"host": "127.0.0.1", "port": port})), "utf-8")
+    replace_file(folder / _CONFIG, config_text(overridden(settings, {"host": "127.0.0.1", "port": port})).encode())
     try:
         async with launch_server(find_server(), folder, _CONFIG, _OUTPUT, stop_s=STOP_S) as process:
             try:
@@ -41,8 +43,13 @@ async def offline_server(folder: Path) -> AsyncGenerator[str]:
             if not listens:
                 output = file_tail(folder / _OUTPUT)
                 raise ServerFailed(f"the server in {folder} has exited. Its last output was:\n{output}")
-            yield f"127.0.0.1:{port}"
+            yield f"{_login(settings)}127.0.0.1:{port}"
         await asyncio.to_thread(sync_tree, folder / "jetstream")
     finally:
         for name in (_CONFIG, _OUTPUT):
             (folder / name).unlink(missing_ok=True)
+
+
+def _login(settings: Settings) -> str:
+    login = settings.get("authorization", {})
+    return f"{login['user']}:{login['password']}@" if "password" in login else ""
