@@ -80,7 +80,7 @@ WITH_FOLDER = {
     "realm show": Call("realm", 0, "joined"),
     "realm change": Call("realm --entity wallet", 0, "plant-1, plant-2"),
     "realm push": Call("realm", 0, "plant-1, plant-2"),
-    "realm join-token": Call("realm --valid 1d"),
+    "realm join-token": Call("realm --agent shop --valid 1d"),
     "realm token": Call("realm new.token --node new"),
     "identity enroll": Call("new.id --joiner realm/joiner.id --token new.token"),
     "identity rotate": Call("new.id"),
