@@ -29,8 +29,8 @@ from a2a import types as a2a
 from a2a.utils.errors import InternalError
 from starlette.responses import JSONResponse, Response
 
+from .._lowlevel import get_logger
 from ..errors import AgentBusError, AllFailed, HandlerFailed, InvalidBid, NoBids, Refused, TurnCancelled, error_text
-from ..observability._loggers import get_logger
 
 FINISH_REASONS = {"AnswerCutOff": "length", "AnswerFiltered": "content_filter"}
 """The errors of models that the chat API regards as ordinary ends of an answer."""
