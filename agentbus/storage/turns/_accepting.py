@@ -28,7 +28,7 @@ from ._model import missing
 from ._submitted_events import SubmittedEvents
 from ._submitting import other_request
 from ._turn_receipts import chosen_receipt_key
-from ._turn_runner import FRESH_S
+from ._turn_runner import FRESH_S, has_started
 
 CONCURRENT_COMMITS = 8
 """A stream accepts only 50 unfinished commits, from all nodes together."""
@@ -68,6 +68,8 @@ async def accept(ctx: Context, asked: TurnAsked, spec: RpcSpec) -> bool:
     )
     asked.CopyFrom(completed)  # The submitter must not choose any other field.
 
+    if has_started(ctx, spec.name):
+        return True
     delivery = ctx.delivery
     assert delivery is not None
     if delivery.attempt == 1 and ctx.clock() - delivery.stored_s <= FRESH_S:

@@ -12,13 +12,14 @@ under ``AGENT.parked.DIGEST``, which all hosts of the agent watch::
 Until the turn ends, `register` and `unregister` also use compare-and-set, because a delayed write from an earlier run
 would erase the address of a parked turn. A negative acknowledgement can be lost, so it is repeated while a turn stays
 woken.
+
+`wake_turn` and `admit` start with the wait that the watch has reported. They read it only if their write conflicts.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections import deque
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -46,6 +47,7 @@ from ._codec import SUBMITTED_FORMAT, LimitPlace, TurnAsked, WaitingTurn
 from ._journal_store import BUCKET, JournalStore
 from ._journal_writer import FORGOTTEN_S, key_of
 from ._recursive_turns import RecursiveTurns
+from ._resumed_turns import ResumedTurns, is_woken_for
 
 if TYPE_CHECKING:
     from ..._support._line import Rank
@@ -76,17 +78,22 @@ class _KnownWait(NamedTuple):
     is_redelivered: bool
     is_parked: bool
     is_woken: bool
+    value: bytes
 
 
 async def wake_turn(ctx: Context, turn: str) -> None:
     """Wake a turn of this agent, in any process. Nothing happens unless it waits. Raises the errors of the storage."""
-    bucket = await host_of(ctx).port.bus.shared(JournalStore).bucket()
+    bus, key = host_of(ctx).port.bus, wait_key(ctx.me, turn)
+    bucket = await bus.shared(JournalStore).bucket()
+    entry = bus.shared(ParkedTurnsByBehavior).watched(key)
     while True:
+        if entry is None or _decode(entry).woken:  # The watch may lag, so only a read can show that nothing is to do.
+            entry = await get_confirmed(bucket, key)
+        if entry is None or _decode(entry).woken:
+            return None
         with suppress(Conflict):
-            entry = await get_confirmed(bucket, wait_key(ctx.me, turn))
-            if entry is not None and not _decode(entry).woken:
-                await _send_wake_up(host_of(ctx).port.bus, bucket, entry)
-            return
+            return await _send_wake_up(bus, bucket, entry)
+        entry = None
 
 
 async def read_wait(bucket: Bucket, agent: str, turn: str) -> WaitingTurn | None:
@@ -158,8 +165,7 @@ class ParkedTurns:
         self._resident: set[str] = set()  # the turns that wait in their handlers here
         self._on_wake: dict[str, tuple[int, Callable[[], None]]] = {}  # by key, with the registered revision
         self._on_parked: dict[str, list[Callable[[], None]]] = {}  # by key
-        # The latest deliveries that continue a parked method, by sequence number and attempt.
-        self.resumed: deque[tuple[int, int]] = deque(maxlen=CROWD)
+        self.resumed = ResumedTurns()
         self._backlog: TurnBacklog | None = None
         self._queued_prefix = f"{self._agent}{QUEUED}{self._behavior}="
         self._spec = next(spec for spec in worker.host.behaviors.rpc if spec.name == self._behavior)
@@ -219,6 +225,11 @@ class ParkedTurns:
     def counts(self) -> tuple[int, int]:
         """See `Parking.counts`."""
         return len(self._known), sum(wait.is_redelivered for wait in self._known.values())
+
+    def watched(self, key: str) -> Entry | None:
+        """Return a wait as the watch has last reported it. It may be stale."""
+        known = self._known.get(key)
+        return None if known is None else Entry(key=key, value=known.value, revision=known.revision)
 
     # -- a turn that runs here ---------------------------------------------------------------------------------------
 
@@ -284,6 +295,10 @@ class ParkedTurns:
         key = wait_key(self._agent, message.id)
         if job.attempt == 1 and key not in self._known:  # A restored consumer counts its deliveries from 1 again.
             return True
+        if (entry := self.watched(key)) is not None and is_woken_for(_decode(entry), job):
+            with suppress(Conflict):
+                await self._resume(job, entry, reset_attempts)
+                return True
         was_parked = False
         while (entry := await get_confirmed(await self._bucket(), key)) is not None:
             wait = _decode(entry)
@@ -294,14 +309,23 @@ class ParkedTurns:
                     await self.park(message.id, job, entry.revision, wait.until_s, wait.limits)
                     return False
                 if was_parked := bool(wait.until_s):
-                    await reset_attempts()
-                await self._delete(key, entry.revision)
-                if was_parked and not any(place.is_handler for place in wait.limits):
-                    self.resumed.append((job.sequence, job.attempt))
+                    await self._resume(job, entry, reset_attempts)
+                else:
+                    await self._delete(key, entry.revision)
                 break
         if not was_parked and 1 < job.attempt <= MAX_FORGIVEN_DELIVERIES and await self._has_progressed(message.id):
             await reset_attempts()
         return True
+
+    async def _resume(self, job: Job, entry: Entry, reset_attempts: Callable[[], Awaitable[None]]) -> None:
+        """Remove the wait of a parked turn. Raises `Conflict`."""
+
+        async def end_wait() -> None:
+            await reset_attempts()  # After a crash, only the wait would show that the attempts must be reset.
+            await self._delete(entry.key, entry.revision)
+
+        wait = _decode(entry)
+        await self.resumed.add(job, wait, await self._bus.shared(JournalStore).journal(self._agent, wait.id), end_wait)
 
     async def _has_progressed(self, turn: str) -> bool:
         """Return whether the last attempt has finished a step. A stall looks like a crash, but such a turn can end."""
@@ -350,7 +374,9 @@ class ParkedTurns:
             self._probe = key
         elif wait.behavior == self._behavior:
             is_parked = bool(wait.address)
-            self._known[key] = _KnownWait(entry.revision, wait.sequence, wait.deliveries > 1, is_parked, wait.woken)
+            self._known[key] = _KnownWait(
+                entry.revision, wait.sequence, wait.deliveries > 1, is_parked, wait.woken, entry.value
+            )
             for notify in self._on_parked.get(key, ()) if is_parked else ():
                 notify()
         if key in self._on_wake and self._on_wake[key][0] < entry.revision:
@@ -436,6 +462,10 @@ class ParkedTurnsByBehavior(dict[tuple[str, str], ParkedTurns]):
 
     def __init__(self, _bus: Bus) -> None:
         super().__init__()
+
+    def watched(self, key: str) -> Entry | None:
+        """See `ParkedTurns.watched`."""
+        return next(filter(None, (parked.watched(key) for parked in self.values())), None)
 
     def awaited_by(self, agent: str, method: str) -> set[DurableMethod]:
         """Return the methods for which the turns of a method wait. An empty name stands for all methods."""

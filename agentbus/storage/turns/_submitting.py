@@ -61,9 +61,11 @@ async def submit_request(
         if turn is None and (ids := speaker._automatic_ids()) is not None:
             cause, release = ids.take("", content, receiver)
             turn = cause.request_id.hex()
+        is_random = not turn
         turn = turn or secrets.token_hex(16)
         try:
-            await in_loop(port, _Submission(speaker, address(turn), content, budget).store)
+            submission = _Submission(speaker, address(turn), content, budget)
+            await in_loop(port, partial(submission.store, is_random=is_random))
         except BaseException:
             release()
             raise
@@ -108,11 +110,11 @@ class _Submission:
     def _events(self) -> SubmittedEvents:
         return self._port.bus.shared(SubmittedEvents)
 
-    async def store(self) -> None:
-        """Store the event, unless the turn exists."""
+    async def store(self, *, is_random: bool) -> None:
+        """Store the event, unless the turn exists. No turn has an id that was just chosen at random."""
         speaker = self._speaker
         check_time_left(f"{self._address}, which is not stored", speaker._remaining_s(), StorageFailed)
-        if not await self._joins_accepted_turn():
+        if is_random or not await self._joins_accepted_turn():
             cause, timeout_s = speaker._paid(self._budget), speaker._store_timeout_s(None)
             await self._events.publish(self._port, self._asked, self._address.topic, cause, timeout_s, self._write)
 
