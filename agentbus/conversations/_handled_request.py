@@ -37,17 +37,11 @@ def retry_suffix(ctx: Context) -> str:
 def user_of(ctx: Context) -> Ask.User:
     """Return the person for whom a handler or a tool runs, with the fields `issuer` and `subject`.
 
-    The result is `Context.user`, or else the unverified field ``user`` of the `Ask` or tool call, so do not use it for
-    access control. Its fields are empty without a user. It also works over MCP. See docs/guides/users.md.
+    The result is `Context.user` as an `Ask.User`, so its fields are empty without a user. See docs/guides/users.md.
     """
-    user = ctx.user or _request_with_user(ctx).user
-    return Ask.User(issuer=user.issuer, subject=user.subject)
+    return Ask.User(issuer=ctx.user.issuer, subject=ctx.user.subject)
 
 
 def user_claim(ctx: Context) -> UserClaim:
-    """Return the user of `user_of`, and whether that user is verified."""
-    return claim_of(ctx.user) or claim_of(NO_USER, _request_with_user(ctx))
-
-
-def _request_with_user(ctx: Context) -> Ask | CallTool:
-    return handled(ctx, Ask) or handled(ctx, CallTool) or Ask()
+    """Return `Context.user`, or else the request's field ``user``, which is marked as unverified."""
+    return claim_of(ctx.user) or claim_of(NO_USER, handled(ctx, Ask) or handled(ctx, CallTool))

@@ -170,25 +170,15 @@ class ClientRegistry:
         self._with_claims = [settings for settings in clients if settings.claims]
         if (oauth := self._with_claims[0].oauth if self._with_claims else None) != self.oauth:
             self._verifier = oauth and TokenVerifier(self._ctx, oauth)
-        self._announce_users(any(each.claims or each.users.are_named for each in clients))
+        bus_of(self._ctx).users.gateways[self._ctx.me] = any(map(_has_users, clients))
         return [error for error in await asyncio.gather(*map(self._admit, clients)) if error is not None]
-
-    def _announce_users(self, has_users: bool) -> None:
-        ctx, users = self._ctx, bus_of(self._ctx).users
-        if users.gateways.get(ctx.me, False) == has_users:
-            return
-        users.gateways[ctx.me] = has_users
-        if users.lacks_mark(ctx.me):
-            ctx.log.warning(
-                "ctx.user stays empty, because this node is not enrolled as a gateway. Enroll it again with --gateway "
-                "and its earlier options"
-            )
 
     async def _admit(self, settings: ClientSettings) -> AgentBusError | None:
         old = self._by_credential.get(settings.credential)
         if old is not None and repr(old.settings) == repr(settings) and _terms(old.settings) == _terms(settings):
             return None
         try:
+            self._check_gateway_mark(settings)
             if old is None or old.name != settings.name:
                 await check_unused(self._ctx, settings.name, self._served)
             if settings.approver_key is not None:
@@ -208,9 +198,21 @@ class ClientRegistry:
         self._by_credential[settings.credential] = client
         return None
 
+    def _check_gateway_mark(self, settings: ClientSettings) -> None:
+        if _has_users(settings) and not bus_of(self._ctx).users.can_issue:
+            raise ConfigurationError(
+                f"the client {settings.name!r} has users, but node {self._ctx.node!r} is not enrolled as a gateway, so "
+                "it cannot set ctx.user. Enroll the node again with --gateway and its earlier options, or give it a "
+                "join token that has --gateway"
+            )
+
     def _keep_only(self, credentials: set[str]) -> None:
         for credential in self._by_credential.keys() - credentials:
             self._by_credential.pop(credential).abort()
+
+
+def _has_users(settings: ClientSettings) -> bool:
+    return bool(settings.claims or settings.users.are_named)
 
 
 def _terms(settings: ClientSettings) -> object:

@@ -8,10 +8,11 @@ import httpx
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
-from agentbus import Agent, Node, rpc
+from agentbus import Agent, AgentBusError, Node, on_start, rpc
 from agentbus.conversations import Ask, Part
 from agentbus.gateways import Gateway
-from agentbus.gateways._clients_file import add_client
+from agentbus.gateways._clients import ClientRegistry
+from agentbus.gateways._clients_file import add_client, hash_of, parse_clients
 from agentbus.ledger import Ed25519, Folder, Ledger
 from agentbus.security import Identity, KeyPair
 from agentbus.security.approvals import Approvals
@@ -60,8 +61,47 @@ class Payroll(Agent):
         return Part(text=ctx.message_id)
 
 
+class Front(Agent):
+    @on_start
+    async def keep_context(self, ctx):
+        self.ctx = ctx
+
+
+def door_identity(world, *, is_marked):
+    pair = KeyPair.create()
+    wanted = Wanted(key=pair.key, node="door", role="agent", names=("gateway", "staff", "boss"), gateway=is_marked)
+    return Identity(world.realm.enroll(pair, wanted, int(time.time()), 600))
+
+
 @pytest.mark.slow
-async def test_commands_show_the_user_and_doctor_reports_a_gateway_without_the_mark(tmp_path):
+async def test_gateway_without_the_mark_admits_no_client_with_users(tmp_path):
+    world, path = World(tmp_path), tmp_path / "clients.toml"
+    async with AsyncExitStack() as stack:
+        world.start()
+        stack.callback(world.stop)
+        await stack.enter_async_context(world.enroller())
+        await stack.enter_async_context(running_issuer(path))
+        identity = door_identity(world, is_marked=False)
+        with_key = f'[clients.staff]\nkey_sha256 = "{hash_of("secret")}"\n'
+        for text in (path.read_text(), with_key + 'users = { header = "X-User" }\n'):
+            path.write_text(text)
+            with pytest.raises(AgentBusError, match="not enrolled as a gateway"):
+                async with Node(identity=identity, agents=[Gateway(["payroll"], port=0, clients=path)]):
+                    pass
+
+        path.write_text(with_key)
+        front = Front()
+        await stack.enter_async_context(Node(identity=identity, agents={"gateway": front}))
+        clients = ClientRegistry(front.ctx, ["payroll"], path)
+        await clients.load()
+        assert clients.find("secret") is not None
+        (problem,) = await clients._apply(parse_clients(text, path))
+        assert "--gateway" in str(problem)
+        assert clients.find("secret") is None
+
+
+@pytest.mark.slow
+async def test_commands_show_the_user(tmp_path):
     world, path, boss = World(tmp_path), tmp_path / "clients.toml", KeyPair.create()
     boss.save(tmp_path / "boss.key")
     world.credentials("admin", "operator", ()).save(tmp_path / "admin.id")
@@ -76,31 +116,23 @@ async def test_commands_show_the_user_and_doctor_reports_a_gateway_without_the_m
         await enter(Node(identity=world.identity("office"), agents=agents, middleware=[ledger.records()]))
         issuer = await enter(running_issuer(path))
         http = await enter(httpx.AsyncClient(headers=bearer(issuer.token()), timeout=120))
-        urls = {}
-        for name in ("marked", "plain"):
-            pair, gateway = KeyPair.create(), Gateway(["payroll"], port=0, clients=path)
-            names = ("gateway", "staff", "boss")
-            wanted = Wanted(key=pair.key, node=name, role="agent", names=names, gateway=name == "marked")
-            await enter(
-                Node(identity=Identity(world.realm.enroll(pair, wanted, int(time.time()), 600)), agents=[gateway])
-            )
-            urls[name] = f"{gateway.url}/agents/payroll/chat"
+        gateway = Gateway(["payroll"], port=0, clients=path)
+        await enter(Node(identity=door_identity(world, is_marked=True), agents=[gateway]))
+        url = f"{gateway.url}/agents/payroll/chat"
         anna, shown = {"issuer": issuer.url, "subject": "anna", "verified": True}, f'user "anna" at "{issuer.url}"'
 
-        paying = asyncio.create_task(http.post(urls["marked"], json={"text": "pay"}))
+        paying = asyncio.create_task(http.post(url, json={"text": "pay"}))
         while not (calls := (await agentbus("approve", "ls", "--json", *admin)).objects):
             assert not paying.done()
         assert calls[0]["user"] == anna
         approved = await agentbus("approve", "yes", calls[0]["id"], "--key", str(tmp_path / "boss.key"), *admin)
         assert f"staff ({shown})" in approved.out
         first = (await paying).json()["text"]
-        unverified = (await http.post(urls["plain"], json={})).json()["text"]
 
-        decisions, text, data, doctor = await asyncio.gather(
+        decisions, text, data = await asyncio.gather(
             agentbus("why", first, "--timeout", "30", *admin),
             agentbus("why", first, "--timeout", "30", "--tree", *admin),
             agentbus("why", first, "--timeout", "30", "--tree", "--json", *admin),
-            agentbus("doctor", "--json", "--timeout", "30", *admin),
         )
     assert f"staff ({shown}) asks payroll" in text.out
     assert f"approval pay, for {shown}" in decisions.out
@@ -114,5 +146,3 @@ async def test_commands_show_the_user_and_doctor_reports_a_gateway_without_the_m
     assert [each["user"] for each in chain] == [anna] * len(chain)
     assert [each["message"]["user"] for each in records if each["type"].endswith("ApprovalDecided")] == [anna]
     assert f"payroll ({shown})" in (await agentbus("audit", "show", log)).out
-    assert f"staff (unverified {shown}) asks" in (await agentbus("audit", "show", log, "--about", unverified)).out
-    assert [each["problem"].split()[1] for each in doctor.objects if "--gateway" in each["remedy"]] == ["plain"]

@@ -6,11 +6,13 @@ from contextlib import suppress
 import pytest
 
 from agentbus import Agent, Context, Node, rpc
+from agentbus._lowlevel.frames import UserSpeaker
 from agentbus.conversations import Ask, Attachment, Model, Part, tool, user_of
 from agentbus.conversations.sessions import list_sessions, read_session
 from agentbus.conversations.sessions._supplied_history import adapted, chat_digest
 from agentbus.errors import AnswerCutOff, HandlerFailed, SchemaMismatch
 from agentbus.testing import Simulation
+from agentbus.users import User
 
 PNG = b"\x89PNG\r\n\x1a\n" + bytes(range(256))
 
@@ -292,7 +294,7 @@ async def test_agent_that_does_not_read_the_history_gets_it_as_text(agent, annou
         assert sent.session not in ("", ask.session)
 
 
-async def test_user_of_a_question_reaches_the_tools_of_other_agents():
+async def test_only_the_signed_in_user_reaches_the_tools_of_other_agents():
     class Bank(Agent):
         @tool
         async def open_ticket(self, ctx: Context) -> str:
@@ -307,5 +309,8 @@ async def test_user_of_a_question_reaches_the_tools_of_other_agents():
                 return Part(text=opened.said[2].text)
 
     async with Node("memory://", agents={"desk": Front(), "bank": Bank()}) as node:
-        assert await answer(node, Ask(text=OPENED[0], user=Ask.User(issuer="login", subject="anna"))) == "login anna"
+        ask = Ask(text=OPENED[0], user=Ask.User(issuer="login", subject="bert"))
+        assert "bert" not in await answer(node, ask)
+        node.bus.users.gateways["gateway"] = True
+        assert await answer(UserSpeaker(node, User("login", "anna")), ask) == "login anna"
         assert await answer(node, Ask(text=OPENED[0])) == " "
