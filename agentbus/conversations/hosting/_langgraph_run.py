@@ -33,6 +33,7 @@ from ..sessions import SessionFull
 from ._langchain_callbacks import CallTracker
 from ._langchain_messages import open_calls
 from ._langgraph_checkpointer import SessionCheckpointer, messages_in
+from ._langgraph_defaults import shown_arguments
 from ._langgraph_input import GraphInput
 from ._langgraph_nodes import ChainTracker, NodeRecorder
 from ._langgraph_options import HostedGraph
@@ -278,7 +279,8 @@ class GraphRun:
             keys[""] = str(steps_of(whole, self._recorder.first_step))
         places = [f"{keys.get(key, key)} {number}" for key, each in paused.items() for number in range(len(each))]
         data = {"approve_interrupts": self._approves_interrupts(state)}
-        decisions = await decide(self._turn, calls, data, self._store, places)
+        shown = [shown_arguments(call, self._graph, self._turn.tools) for call in calls]
+        decisions = await decide(self._turn, calls, shown, data, self._store, places)
         self._has_acted = True
         await self._recorder.denied.record(state, paused, decisions)
         reasons = iter(decisions)

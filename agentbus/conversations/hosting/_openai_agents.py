@@ -13,12 +13,24 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, ClassVar, cast
 
-from agents import Agent, FunctionTool, Handoff, RunConfig, RunHooks, Runner, RunResultStreaming, RunState
+from agents import (
+    Agent,
+    FunctionTool,
+    Handoff,
+    RunConfig,
+    RunContextWrapper,
+    RunHooks,
+    Runner,
+    RunResultStreaming,
+    RunState,
+    ToolApprovalItem,
+)
 
 from .._chat_types import Said, ToolDefinition
 from .._history_repair import NO_ANSWER
 from .._paragraphs import Paragraphs
 from ..sessions._history_trimming import NO_RESULT, UNDECIDED
+from ..tools._argument_defaults import with_defaults
 from ..tools._result_formatting import whole_text_of
 from ._openai_model import FORMAT, ITEMS, ForwardingModel
 from ._pauses import decide, stored_pause
@@ -158,12 +170,19 @@ class _Run:
     async def _approved(self, state: RunState[Any], pause: Item, store: Callable[[], Awaitable[None]]) -> RunState[Any]:
         waiting = state.get_interruptions()
         calls = [(each.name or "tool", _arguments(each)) for each in waiting]
-        for item, reason in zip(waiting, await decide(self._turn, calls, pause, store), strict=True):
+        shown = [with_defaults(_arguments(each), await self._schema(each)) for each in waiting]
+        for item, reason in zip(waiting, await decide(self._turn, calls, shown, pause, store), strict=True):
             if reason:
                 state.reject(item, rejection_message=reason)
             else:
                 state.approve(item)
         return state
+
+    async def _schema(self, item: ToolApprovalItem) -> Item:
+        """Return the schema of a waiting call. The SDK has none for a tool that the model's provider runs."""
+        tools = await item.agent.get_all_tools(RunContextWrapper(self._context()))
+        found = [each for each in tools if isinstance(each, FunctionTool) and each.name == item.name]
+        return found[0].params_json_schema if found else {}
 
     async def _store_unfinished(self) -> None:
         """Store the run so far if it has called a tool, or if the user may want the rest of an answer."""

@@ -35,7 +35,7 @@ REMEMBERED_ASKS = 64
 """The number of repetitions of a paused question whose approvals can be withdrawn. Older approvals expire."""
 
 PausedCall = tuple[str, Mapping[str, Any]]
-"""The name and the arguments of a call, which the approver's signature covers."""
+"""The name of a call, and the arguments that the model wrote."""
 
 
 @runtime_checkable
@@ -67,6 +67,7 @@ async def stored_pause(turn: HostedTurn) -> dict[str, Any] | None:
 async def decide(
     turn: HostedTurn,
     calls: Sequence[PausedCall],
+    shown: Sequence[Mapping[str, Any]],
     data: dict[str, Any],
     store: Callable[[], Awaitable[None]] | None,
     places: Sequence[str] = (),
@@ -76,6 +77,7 @@ async def decide(
     Args:
         turn: The turn.
         calls: The calls that wait.
+        shown: The arguments of each call with their defaults, which the approver's signature covers.
         data: The JSON values from which the adapter can continue the run.
         store: Stores the history together with its progress. It is None if the journal of a durable turn has the run.
         places: Identifies each call within a durable turn that has a `store`, because such a turn skips earlier pauses.
@@ -90,7 +92,8 @@ async def decide(
         )
     if store is None:
         async with OwnedTasks() as tasks:
-            steps = (turn.step(f"approve {call[0]}", partial(_decision, turn, call)) for call in calls)
+            pairs = zip(calls, shown, strict=True)
+            steps = (turn.step(f"approve {call[0]}", partial(_decision, turn, call, each)) for call, each in pairs)
             reasons: list[str] = await asyncio.gather(
                 *(tasks.spawn(step, "approval", expected=Exception) for step in steps)
             )
@@ -98,7 +101,9 @@ async def decide(
             await turn._history.store_progress()  # fails if the session has been deleted
         return reasons
     caller = (turn.ctx.origin, *turn.ctx.user) if turn.ctx.user else turn.ctx.origin
-    history, asked = turn._history, sha256(ascii((caller, list(calls))).encode()).hexdigest()
+    history = turn._history
+    signed = [(name, arguments) for (name, _), arguments in zip(calls, shown, strict=True)]
+    asked = sha256(ascii((caller, signed)).encode()).hexdigest()
     earlier = history.progress.get("pause", {})
     is_own = not turn.durable or turn.ctx.message_id in earlier.get("asks", ())  # An approval ends with a durable turn.
     decided: dict[str, str] = earlier["decided"] if is_own and earlier.get("calls") == asked else {}
@@ -110,7 +115,8 @@ async def decide(
 
     async def wait(number: int) -> None:
         with next_scope(places[number] if places else "pause", calls[number]).entered():
-            decided[str(number)] = await patient_step(turn.ctx, "approve", partial(_decision, turn, calls[number]))
+            decision = partial(_decision, turn, calls[number], shown[number])
+            decided[str(number)] = await patient_step(turn.ctx, "approve", decision)
         if len(decided) < len(calls) and not turn.durable:  # the desk gives each answer only once
             await history.store_progress()
 
@@ -124,10 +130,10 @@ async def decide(
     return reasons
 
 
-async def _decision(turn: HostedTurn, call: PausedCall) -> str:
+async def _decision(turn: HostedTurn, call: PausedCall, shown: Mapping[str, Any]) -> str:
     try:
         with next_scope("approve", call).entered():
-            await turn._reporting_waits(wait_for(ApprovalRule(turn._approval), *call, turn.ctx), _digest(turn))
+            await turn._reporting_waits(wait_for(ApprovalRule(turn._approval), call[0], shown, turn.ctx), _digest(turn))
     except (Refused, DeadlineExceeded, PayloadTooLarge, ValueError) as error:
         return str(unapproved_result(call[0], error))
     return ""

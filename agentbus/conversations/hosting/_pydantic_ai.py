@@ -34,6 +34,7 @@ from ..._lowlevel.storage import TurnContext, awaiting_turns, is_parking, workin
 from ...errors import AgentBusError, BudgetExceeded, ConfigurationError, Refused
 from .._chat_types import Said, ToolDefinition
 from ..sessions._history_trimming import NO_RESULT, UNDECIDED
+from ..tools._argument_defaults import Schema, with_defaults
 from ..tools._result_formatting import whole_text_of
 from ._pauses import decide, stored_pause
 from ._pydantic_inner import record_inner_runs
@@ -73,7 +74,8 @@ class PydanticAdapter(Adapter):
                 prompt = None
                 try:
                     await bus.calls.record_pause([call[0] for call in pause["calls"]])
-                    options["deferred_tool_results"] = await _approved(turn, messages, pause["calls"])
+                    options["deferred_tool_results"] = await _approved(turn, messages, pause)
+                    bus.calls.approved = _approved_arguments(pause)
                 except BaseException as error:
                     if turn.durable:  # Any other turn has stored its messages with the pause.
                         await bus.store_interrupted(error, messages, UNDECIDED)
@@ -81,7 +83,7 @@ class PydanticAdapter(Adapter):
             with capture_run_messages() as captured:
                 try:
                     result = await self._agent.run(prompt, message_history=messages, **options)
-                    pause = _pause_of(result.output)
+                    pause = _pause_of(result.output, bus.schemas)
                 except BaseException as error:
                     await bus.store_interrupted(error, captured, NO_RESULT)
                     raise
@@ -125,7 +127,7 @@ def _is_text(kind: Any) -> bool:
     return [each for each in kinds if each is not DeferredToolRequests] == [str]
 
 
-def _pause_of(output: object) -> dict[str, Any] | None:
+def _pause_of(output: object, schemas: dict[str, Schema]) -> dict[str, Any] | None:
     if not isinstance(output, DeferredToolRequests):
         return None
     if output.calls:
@@ -133,15 +135,28 @@ def _pause_of(output: object) -> dict[str, Any] | None:
             f"the agent has paused, because {output.calls[0].tool_name!r} needs a result from outside, which a hosted "
             "agent cannot receive. Let the tool wait for its result"
         )
-    return {"calls": [[call.tool_call_id, call.tool_name, call.args_as_dict()] for call in output.approvals]}
+    return {
+        "calls": [[call.tool_call_id, call.tool_name, call.args_as_dict()] for call in output.approvals],
+        "shown": [with_defaults(call.args_as_dict(), schemas.get(call.tool_name, {})) for call in output.approvals],
+    }
 
 
-async def _approved(turn: HostedTurn, messages: Messages, calls: list[Any]) -> DeferredToolResults:
+def _shown(pause: dict[str, Any]) -> list[Any]:
+    """Return the arguments that the approvers see. A pause of format 7 has only the model's arguments."""
+    return pause.get("shown") or [arguments for _, _, arguments in pause["calls"]]
+
+
+def _approved_arguments(pause: dict[str, Any]) -> dict[str, tuple[Any, Any]]:
+    return {call[0]: (call[2], shown) for call, shown in zip(pause["calls"], _shown(pause), strict=True)}
+
+
+async def _approved(turn: HostedTurn, messages: Messages, pause: dict[str, Any]) -> DeferredToolResults:
     """Wait for the approvers. The stored history is closed, so that it stays valid if the run is abandoned."""
     stored = closed(messages, UNDECIDED, "")
     store = None if turn.durable else partial(turn._history.store, FORMAT.stored(stored))
-    data = {"calls": calls, "closing": len(stored) - len(messages)}
-    reasons = await decide(turn, [(name, arguments) for _, name, arguments in calls], data, store)
+    calls = pause["calls"]
+    data = pause | {"closing": len(stored) - len(messages)}
+    reasons = await decide(turn, [(name, arguments) for _, name, arguments in calls], _shown(pause), data, store)
     pairs = zip(calls, reasons, strict=True)
     return DeferredToolResults(approvals={call[0]: ToolDenied(reason) if reason else True for call, reason in pairs})
 
@@ -165,6 +180,14 @@ class _RoundOfCalls:
     number: int = 0  # A model may use the same ids in each answer.
     started: set[str] = field(default_factory=set[str])
     results: dict[str, Any] = field(default_factory=dict[str, Any])
+    approved: dict[str, tuple[Any, Any]] = field(default_factory=dict[str, tuple[Any, Any]])  # as written, and as shown
+
+    def has_other_defaults(self, call_id: str, schema: Schema) -> bool:
+        """Return whether a release has changed a default since the approvers saw the call."""
+        if call_id not in self.approved:
+            return False
+        written, shown = self.approved[call_id]
+        return with_defaults(written, schema) != shown
 
     async def record_pause(self, call_ids: list[str]) -> None:
         for call_id in call_ids:
@@ -183,6 +206,7 @@ class _BusCapability(TurnCapability):
     streams: bool
     calls: _RoundOfCalls
     has_called_tools: bool = False
+    schemas: dict[str, Schema] = field(default_factory=dict[str, Schema])  # of the tools of the latest round
     storing: asyncio.Lock = field(default_factory=asyncio.Lock)
     models: list[AnsweringModel] = field(default_factory=list[AnsweringModel])
 
@@ -234,7 +258,9 @@ class _RecordedTools(WrapperToolset[Any]):
     capability: _BusCapability
 
     async def get_tools(self, ctx: RunContext[Any]) -> dict[str, ToolsetTool[Any]]:
-        return await self.found.get_tools(ctx) | await self.wrapped.get_tools(ctx)
+        tools = await self.found.get_tools(ctx) | await self.wrapped.get_tools(ctx)
+        self.capability.schemas.update({name: each.tool_def.parameters_json_schema for name, each in tools.items()})
+        return tools
 
     async def call_tool(
         self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]
@@ -243,6 +269,8 @@ class _RecordedTools(WrapperToolset[Any]):
         calls = self.capability.calls
         call_id = ctx.tool_call_id or ""
         if calls.has_paused(call_id) and not ctx.tool_call_approved:
+            raise ApprovalRequired
+        if calls.has_other_defaults(call_id, tool.tool_def.parameters_json_schema):
             raise ApprovalRequired
         calls.started.add(call_id)
         self.capability.has_called_tools = True
