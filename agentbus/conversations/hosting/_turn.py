@@ -316,7 +316,7 @@ class HostedTurn:
 
     async def _reporting_waits(self, work: Coroutine[Any, Any, Any], scope: str = "") -> Any:
         """Await `work`. An approval that it requests counts for a repeated call with the same session and `scope`."""
-        session = lasting(self.session, self.ctx)
+        session = lasting(self.session, self._history.session._branch, self.ctx)
         async with aclosing(together(session and session + scope, [work])) as pieces:
             async for piece in pieces:
                 if not isinstance(piece, str):

@@ -212,6 +212,17 @@ async def test_pause_survives_a_title_and_its_approvals_count_on_one_branch(worl
         assert sorted(world.paid) == [500, 700]
 
 
+@every_framework
+async def test_signature_for_a_stopped_branch_does_not_count_on_another_branch(world):  # noqa: F811
+    async with world.process():
+        await world.left("pay 500", history=history_of())
+        await world.sign(500)
+        turn = await world.paused("pay 500", history=history_of("hello", "fine"))
+        await world.sign(500, approved=False)
+        await turn
+        assert world.paid == []
+
+
 @pytest.mark.parametrize("framework", ["langgraph"])
 async def test_question_of_an_approved_tool_is_answered_on_only_one_branch(world):  # noqa: F811
     async def pay(cents: int) -> str:

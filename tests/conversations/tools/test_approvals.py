@@ -87,6 +87,34 @@ async def talk(client: Node, text: str, *, session: str = "s", to: str = "assist
     return "".join(part.text for part in found), [part.waits_for for part in found if part.waits_for]
 
 
+@pytest.mark.parametrize("to", ["assistant", "caller"])
+@pytest.mark.parametrize("earlier", [(), ("Edited.", "Fine.")], ids=["same branch", "other branch"])
+def test_unused_approval_counts_only_on_its_branch(to: str, earlier: tuple[str, ...]) -> None:
+    async def ask(client: Node, *texts: str) -> list[Part]:
+        messages = [Ask.Message(role=("user", "assistant")[at % 2], text=text) for at, text in enumerate(texts)]
+        question = Ask(text="piano 90000", session="s", history=Ask.History(messages=messages))
+        async with client.stream(question, Part, to=to, timeout_s=600) as parts:
+            return [part async for part in parts]
+
+    async def scenario(sim: Simulation) -> None:
+        shop = Assistant() if to == "assistant" else Shop()
+        client = await sim.node("office", agents=[shop, Caller(), desk()])
+        stopped = asyncio.create_task(ask(client))
+        await sim.sleep(5)
+        stopped.cancel()
+        await sim.sleep(5)
+        await say(client, *(await waiting(client))[0])
+        again = asyncio.create_task(ask(client, *earlier))
+        await sim.sleep(5)
+        if earlier:
+            assert shop.ordered == []
+            await say(client, *(await waiting(client))[0])
+        await again
+        assert shop.ordered == [("piano", 90000)]
+
+    Simulation(1).run(scenario)
+
+
 @pytest.mark.slow
 def test_a_person_sees_the_call_and_decides() -> None:
     async def scenario(sim: Simulation) -> None:
