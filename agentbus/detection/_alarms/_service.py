@@ -17,6 +17,7 @@ from ...agents._supervision import Supervision
 from ...errors import ConfigurationError, DeadlineExceeded, NotConnected
 from ..detectors import Detector, make
 from ._codec import AlarmGossip, Incident, decode, decode_incident, encode, encode_incident
+from ._incident_outbox import IncidentOutbox
 from ._incident_rules import IncidentRules
 from ._machine import AlarmTable
 from ._model import ANOMALY, ENDED, FLEET, KINDS, MAX_METRICS, MAX_NAME, AlarmStatus, IncidentRecord
@@ -26,6 +27,7 @@ from ._stream import WatchedStream
 
 ROUND_S = 0.5
 SETTLE_S = 2.0
+STORE_S = 5.0
 MIN_WINDOW_S = 5.0
 """A shorter alarm could end before it has spread and settled."""
 
@@ -43,7 +45,7 @@ class Alarms(Agent):
 
     See docs/guides/incidents.md. Use the same agent names on all nodes. The nodes exchange only their alarms. One node
     publishes an `Incident` when an incident starts, spreads, gets much worse and ends. If that node fails, another
-    takes over.
+    takes over. Each report is both a live and a durable event.
 
     The streams of a failed node count as silent for an hour. A node that stops gracefully causes no incident. If a
     majority fails at once, the others assume for 5 minutes that they are cut off, and report nothing. If the network
@@ -100,6 +102,7 @@ class Alarms(Agent):
             raise ConfigurationError(f"window_s={window_s} is out of range. Use a finite time of at least 5 seconds.")
         self._streams: dict[str, WatchedStream] = {}
         self._profiles = ProfileStore()
+        self._outbox = IncidentOutbox()
         self._warned = False
         self._running: RunningAlarms | None = None
 
@@ -213,6 +216,7 @@ class Alarms(Agent):
             with suppress(NotConnected, DeadlineExceeded):
                 for node, packet in self._running.table.leave():
                     await ctx.publish(encode(packet), topic=node, timeout_s=ROUND_S)
+            await self._outbox.store(self._running.ctx, ROUND_S)
         self._running = None
         await self._profiles.close(ctx)
 
@@ -227,6 +231,8 @@ class Alarms(Agent):
             ctx.log.warning("alarms are not shared with other nodes", remedy="also host Membership() on each node")
         self._profiles.poll(self._running.ctx)
         _update_members(table, ctx)
+        if table.is_reporter and not table.may_be_cut_off:
+            self._outbox.take_over(now)
         self._note_fleet_incidents(table)
         table.set_own({metric: stream.poll(now) for metric, stream in self._streams.items()})
         with suppress(NotConnected, DeadlineExceeded):  # The next round tries again.
@@ -234,6 +240,12 @@ class Alarms(Agent):
                 await self._report(incident, table, ctx)
             for node, packet in table.start_round(confirm=rules.has_changes):
                 await ctx.publish(encode(packet), topic=node, timeout_s=ROUND_S)
+
+    @every(ROUND_S)
+    async def store_incidents(self, ctx: Context) -> None:
+        """Store the reports for durable subscribers. Gossip must not wait for this."""
+        if self._running is not None:
+            await self._outbox.store(self._running.ctx, STORE_S)
 
     @on(AlarmGossip, topic="{node}", mailbox=1_024, overflow="drop_oldest")
     async def exchange(self, message: AlarmGossip, ctx: Context) -> None:
@@ -252,6 +264,8 @@ class Alarms(Agent):
         """Record a report at once, so that it is not repeated if its sender fails before the next round."""
         if self._running is not None and ctx.sender == ctx.me and (incident := decode_incident(message)):
             self._running.table.record(incident)
+            if not self._running.table.is_reporter:
+                self._outbox.remember(message, ctx.now())
 
     def _note_fleet_incidents(self, table: AlarmTable) -> None:
         for each in table.incidents.values():
@@ -262,6 +276,7 @@ class Alarms(Agent):
         known = table.incidents.get(incident.subject)
         if known is None or incident.is_news_after(known):
             await ctx.publish(encode_incident(incident), timeout_s=ROUND_S)
+            self._outbox.add(encode_incident(incident), ctx.now())
             details = {"metric": incident.metric, "kind": incident.kind, "scope": incident.scope}
             ctx.log.info(f"an incident has {incident.state}", **details, nodes=some_names(incident.nodes))
         table.record(incident)

@@ -1,5 +1,7 @@
 """A simulated fleet reports each incident once, with its scope."""
 
+from math import inf
+
 import pytest
 
 from agentbus import Agent, Context, every, on
@@ -38,12 +40,23 @@ class Pager(Agent):
         self.events.append(f"{incident.kind} {incident.state} {incident.scope} {''.join(incident.nodes)}")
 
 
+class DurablePager(Agent):
+    def __init__(self):
+        self.events = []
+
+    @on(Incident, durable="pager")
+    async def page(self, incident: Incident, ctx: Context) -> None:
+        self.events.append(f"{incident.kind} {incident.state} {incident.scope} {''.join(incident.nodes)}")
+
+
 class Fleet:
     high = mute = ""
 
     async def start(self, sim):
         self.sim, self.pager, self.alarms = sim, Pager(), {name: Alarms() for name in "abcde"}
+        self.durable_pager, self.reported = DurablePager(), []
         await sim.node("pager", agents=[self.pager])
+        await sim.node("archive", agents=[self.durable_pager])
         for name, alarms in self.alarms.items():
             await sim.node(name, agents=[Membership(), alarms, Sensor(alarms, self)])
         assert await self.after(5) == []
@@ -52,6 +65,7 @@ class Fleet:
         vars(self).update(changes)
         await self.sim.sleep(seconds)
         events, self.pager.events = self.pager.events, []
+        self.reported += events
         return events
 
 
@@ -130,7 +144,32 @@ async def nodes_fail_one_at_a_time(sim, fleet):
     assert await fleet.after(8, high="e") == ["anomaly started node e"]
 
 
+async def a_durable_subscriber_is_away(sim, fleet):
+    await sim.stop("archive")
+    await grows_and_ends(sim, fleet)
+    assert fleet.durable_pager.events == []
+    await sim.node("returned", agents=[fleet.durable_pager])
+
+
+async def the_reporter_dies_before_it_stores(sim, fleet):
+    fleet.alarms["a"]._outbox._retry_at = inf
+    assert await fleet.after(8, high="e") == ["anomaly started node e"]
+    assert fleet.durable_pager.events == []
+    sim.crash("a")
+    assert await fleet.after(30) == ["silent started node a"]
+
+
+async def storage_is_slow(sim, fleet):
+    sim.storage_faults(late_write=1.0, delay_s=(20.0, 30.0))
+    await grows_and_ends(sim, fleet)
+    sim.storage_faults()
+    assert await fleet.after(40) == []
+
+
 SCENARIOS = [
+    storage_is_slow,
+    a_durable_subscriber_is_away,
+    the_reporter_dies_before_it_stores,
     nodes_fail_one_at_a_time,
     grows_and_ends,
     a_noisy_node_hides_nothing,
@@ -150,6 +189,8 @@ def test_incidents(scenario, monkeypatch):
     async def run(sim):
         await (fleet := Fleet()).start(sim)
         await scenario(sim, fleet)
+        await fleet.after(2)
+        assert fleet.durable_pager.events == fleet.reported
 
     monkeypatch.setattr(_machine, "FORGET_S", 100.0)
     Simulation(seed=1).run(run)
