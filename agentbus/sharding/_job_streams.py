@@ -16,10 +16,13 @@ from .._lowlevel.storage import last_confirmed, unguessable_id
 from .._support._storage_defaults import FOREVER, STORAGE_S
 from .._support._subjects import check_name
 from .._support._validation import check_bytes, count
-from ..errors import ConfigurationError
+from ..errors import ConfigurationError, Conflict
 from ..transports._interface import Consumption, StoredMessage, StreamLimits, StreamSpec, Transport
 from ._codec import decode_attest, decode_entry, encode
 from ._model import Attest, Claim, Entry, Segment, ShardJob
+
+INPUT_IDS_S = 100 * 365 * 86_400.0
+"""The duplicate window of the inputs, because the broker has no unlimited window. An id expires with its input."""
 
 Reader = Callable[[int, int, Entry | None], None]
 """Called with the shard, the sequence number, and the entry, which is None if it cannot be decoded."""
@@ -72,16 +75,17 @@ class Journal:
 
     async def ensure(self) -> None:
         """Creates the streams if they are missing. Raises `StorageFailed`, `NotConnected`."""
+        input_limits = replace(self._limits, duplicate_window_s=INPUT_IDS_S)
         specs = (
-            (self.inputs_stream, (f"{self._root}.in.*",)),
-            (self.results_stream, (f"{self._root}.out.*", f"{self._root}.ok.*.*")),
+            (self.inputs_stream, (f"{self._root}.in.*",), input_limits),
+            (self.results_stream, (f"{self._root}.out.*", f"{self._root}.ok.*.*"), self._limits),
         )
-        for name, subjects in specs:
+        for name, subjects, limits in specs:
             await (await self._streams()).ensure_stream(
                 StreamSpec(
                     name=name,
                     subjects=subjects,
-                    limits=self._limits,
+                    limits=limits,
                     refuse_when_full=True,
                     shrink=self._limits.shrink,
                 ),
@@ -94,19 +98,36 @@ class Journal:
         """Store one input (a batch of records), and return its sequence number.
 
         After `StorageFailed`, the input may have been stored. Repeat the call with the same `message_id`, which the
-        broker remembers for 120 s. After that time, only `expected` keeps the input from being stored twice.
+        broker remembers for as long as the input. Each input of a job needs an id of its own.
 
         Raises:
             ConfigurationError: The job has no such shard, or the body is not bytes.
-            StorageFailed, Conflict, PayloadTooLarge: See `Transport.store`.
+            Conflict: Another input of the job has this id, or the shard's last input is not `expected`.
+            StorageFailed, PayloadTooLarge: See `Transport.store`.
         """
         shard = count("shard", shard)
         check_bytes("body", body)
         if not 0 <= shard < self.job.shards:
             raise ConfigurationError(f"job {self.job.name!r} has shards 0 to {self.job.shards - 1}, no shard {shard!r}")
-        stored = await (await self._streams()).store(
-            f"{self._root}.in.{shard}", body, message_id=message_id, expected=expected, timeout_s=self._timeout_s
+        transport = await self._streams()
+        subject = f"{self._root}.in.{shard}"
+        stored = await transport.store(
+            subject, body, message_id=message_id, expected=expected, timeout_s=self._timeout_s
         )
+        if stored.duplicate:
+            first = await transport.after(
+                self.inputs_stream, f"{self._root}.in.*", stored.sequence - 1, timeout_s=self._timeout_s
+            )
+            # A server that lags behind may not have the first input yet.
+            if (
+                first is not None
+                and first.sequence == stored.sequence
+                and (first.subject, first.body) != (subject, body)
+            ):
+                raise Conflict(
+                    f"job {self.job.name!r} has another input with the id {message_id!r}, so this input was not "
+                    "stored. Give each input of a job its own message_id"
+                )
         return stored.sequence
 
     async def inputs(self, shard: int, after: int, limit: int) -> list[tuple[int, bytes]]:

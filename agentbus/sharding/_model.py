@@ -41,8 +41,9 @@ class ShardConfig:
         recheck_s: How often a worker draws again whether to check an unverified segment.
         max_checks: How many segments may wait for one worker's check. Dropped segments may be drawn again.
         commit_s: The timeout of one commit attempt.
-        limits: The limits of each `Journal` stream, except that `ShardJob.replicas` sets the replicas. By default, a
-            stream holds 256 MiB and nothing expires, because a log is useless without its first entries.
+        limits: The limits of each `Journal` stream, except that `ShardJob.replicas` sets the replicas, and that the
+            id of an input lasts as long as the input. By default, a stream holds 256 MiB and nothing expires, because
+            a log is useless without its first entries.
     """
 
     # Beyond `max_checks`, a worker drops the oldest waiting segment of the author that has the most waiting segments.

@@ -241,7 +241,7 @@ async def test_streams_must_not_share_subjects_and_limits_must_make_sense() -> N
         await transport.ensure_stream(StreamSpec(name="other", subjects=("*.a",)))
     with pytest.raises(StorageFailed, match="duplicate_window_s"):
         await transport.ensure_stream(
-            StreamSpec(name="short", subjects=("s",), limits=StreamLimits(max_age_s=1.0, duplicate_window_s=2.0))
+            StreamSpec(name="short", subjects=("s",), limits=StreamLimits(max_age_s=1.0, duplicate_window_s=0.05))
         )
     await transport.ensure_stream(StreamSpec(name="tiny", subjects=("tiny",), limits=StreamLimits(max_bytes=100)))
     with pytest.raises(StorageFailed, match="max_bytes of stream tiny"):

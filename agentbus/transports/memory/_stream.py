@@ -366,9 +366,11 @@ class MemoryStream:
         return None
 
     def _forget_ids(self, now: float) -> None:
+        limits = self.spec.limits
+        window_s = min(limits.duplicate_window_s, limits.max_age_s or limits.duplicate_window_s)  # as on NATS
         while self._ids:
             message_id, (_, stored_at) = next(iter(self._ids.items()))
-            if now + self._aged_s - stored_at < self.spec.limits.duplicate_window_s:
+            if now + self._aged_s - stored_at < window_s:
                 return
             del self._ids[message_id]
 
@@ -377,10 +379,8 @@ def _checked(spec: StreamSpec) -> StreamSpec:
     limits = spec.limits
     for pattern in spec.subjects:
         check_subject(pattern, pattern=True)
-    if not 0.1 <= limits.duplicate_window_s <= (limits.max_age_s or limits.duplicate_window_s):
-        raise StorageFailed(
-            f"stream {spec.name}: duplicate_window_s={limits.duplicate_window_s} must be from 0.1 to max_age_s"
-        )
+    if limits.duplicate_window_s < 0.1:
+        raise StorageFailed(f"stream {spec.name}: duplicate_window_s={limits.duplicate_window_s} must be at least 0.1")
     return spec
 
 
