@@ -7,8 +7,8 @@ The model summarizes the messages that are dropped. If these messages exceed the
 portions, each preceded by the summary of the earlier portions.
 
 A quarter of the context is reserved for the answer, or `longest` tokens if that is less. The size of a request is
-estimated from the server's count for the previous request. If a summary fails or takes more than 60 seconds, the oldest
-messages are dropped and a warning is logged.
+estimated from the server's count for the previous request. If a summary fails or takes more than 60 seconds, the turn
+fails, and the history stays as it was.
 
 Tool results that do not fit into the context are sent in a shorter version, and the session keeps the longer version.
 If an answer fills the context by itself, the next turn sends only its end, so that the model can continue from there.

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
+from functools import partial
 from hashlib import sha256
 from math import inf
 from typing import Any, cast
@@ -22,7 +23,7 @@ from typing import Any, cast
 from a2a import types as a2a
 from a2a.utils.errors import TaskNotCancelableError, TaskNotFoundError
 
-from .._concurrency._retry import repeat
+from .._concurrency._retry import repeat, retry
 from .._concurrency._tasks import OwnedTasks, cancel_and_wait, spawn
 from .._lowlevel.frames import ON_WAIT
 from .._lowlevel.storage import get_confirmed
@@ -161,7 +162,8 @@ class TaskManager:
         task = await self._load(key)
         if key not in self._live and isinstance(task, LiveTask) and task.durable and not task.ended:
             self._live[key] = task, self._spawn(self._adopt(key, task), "follow")
-        return self._live[key][0] if key in self._live else None
+        found = self._live.get(key)
+        return None if found is None or found[0].ended else found[0]
 
     async def rejoin(self, scope: str, task_id: str) -> LiveTask | a2a.Task:
         """Return a task that gets further updates, or else wait for the task to end."""
@@ -333,6 +335,7 @@ class TaskManager:
         ended = Put(f"{self._prefix}.ended.{key}", _encode(record, bucket.max_value), expected=0, ttl_s=KEEP_S)
         if task.on_stored is not None:
             task.on_stored(len(ended.value))
+            task.on_stored = None  # A retry is not charged again.
         messages = [
             Put(each, record.id.encode(), ttl_s=KEEP_S) if started else Delete(each, ttl_s=OWNER_S)
             for each in task.message_keys
@@ -341,19 +344,29 @@ class TaskManager:
             await bucket.commit([ended, *messages, Delete(f"{self._prefix}.open.{key}", ttl_s=OWNER_S)])
 
     async def _end(self, key: str, task: LiveTask, ending: Ending) -> None:
-        """Store the end of a task, and only then notify its readers. A cancellation does not interrupt this."""
+        """Store the end of a task, and only then notify its readers. A cancellation does not interrupt this.
+
+        During an outage, the readers are notified after the first attempt. The task stays in memory until it is
+        stored, because it would otherwise count as lost.
+        """
 
         async def store() -> None:
             status = final_status(ending)
+            attempt = partial(self._store_ended, key, task, status, started=ending.started)
+
+            def notify(_: object = None) -> None:
+                if not task.ended:
+                    task.set_status(status)
+
             try:
-                await self._store_ended(key, task, status, started=ending.started)
+                await retry(attempt, AgentBusError, RETRY_S, timeout_s=KEEP_S, on_retry=notify)
             except AgentBusError as failure:
                 self._ctx.log.warning(
                     "the end of an A2A task was not stored", task=task.head.id, error=error_text(failure)
                 )
             finally:
                 self._live.pop(key, None)
-                task.set_status(status)
+                notify()
 
         storing = spawn(store(), f"{self._ctx.me}: A2A end")
         while not storing.done():

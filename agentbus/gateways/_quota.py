@@ -93,7 +93,7 @@ class _Account:
 
     @property
     def is_busy(self) -> bool:
-        return bool(self.pending or self.reserved or self.timer or self.syncing)
+        return bool(self.pending or self.reserved or self.unmeasured or self.timer or self.syncing)
 
 
 class Quotas:
@@ -229,6 +229,9 @@ class Quotas:
         try:
             for start in range(0, len(sessions), BATCH):
                 await asyncio.gather(*(self._measure(account, *each) for each in sessions[start : start + BATCH]))
+        except AgentBusError:  # The next sync measures them, without a reservation that could lock the client out.
+            account.unmeasured += [SessionUse(agent, session, 0) for agent, session in sessions]
+            raise
         finally:
             account.reserved -= sum(use.size for use in uses)
 
