@@ -127,6 +127,30 @@ async def test_repeated_call_has_the_same_key_and_ids(sim, base, is_local, attem
     assert await balance(node) == 4
 
 
+@pytest.mark.parametrize("is_local", [True, False])
+@pytest.mark.parametrize(("second", "runs"), [(RESPELLED, 2), ({"payee": "ann", "amount": "5"}, 1)])
+@simulated
+async def test_respelled_call_of_a_repeated_request_never_runs_under_a_new_key(sim, is_local, second, runs):
+    class Assistant(Agent):
+        @rpc(Order, Order)
+        async def chat(self, order, ctx):
+            await make_calls(ctx, [spellings.pop(0)], cashier if is_local else None)
+            if spellings:
+                raise ConnectionError
+            return order
+
+    async def act(ctx):
+        await ctx.request(Order(), Order, to="assistant", timeout_s=100)
+
+    spellings = [ANN, second]
+    cashier = Cashier()
+    node = await sim.node("bank", agents=[Wallets(), cashier, Assistant(), checkout(act)])
+    await node.publish(Order(), durable=True)
+    await sim.sleep(15)
+    assert spellings == []
+    assert cashier.calls == cashier.calls[:1] * runs
+
+
 @simulated
 async def test_respelled_call_keeps_its_key_in_a_takeover(sim):
     class Assistant(Agent):
