@@ -102,7 +102,6 @@ class AgentInfo:
         started: the start time, in RFC 3339 format.
         source: a digest of the agent's code, or an empty string if the code is not known.
         policies: the current bidding policy of each behavior, such as ``hybrid 0.3``.
-        unmarked_gateway: whether the agent signs users in, although its node is not enrolled as a gateway.
     """
 
     name: str
@@ -116,7 +115,6 @@ class AgentInfo:
     behaviors: Behaviors
     source: str = ""
     policies: Mapping[str, str] = field(default_factory=dict[str, str])
-    unmarked_gateway: bool = False
 
 
 def subjects() -> tuple[str, ...]:
@@ -161,8 +159,7 @@ def response(
         "version": info.version,
         "metadata": node_metadata(info.realm, info.node, info.epoch, count)
         | {"state": statistics.state}
-        | ({"source": info.source} if info.source else {})
-        | ({"gateway": "unmarked"} if info.unmarked_gateway else {}),
+        | ({"source": info.source} if info.source else {}),
         "type": TYPE.format(verb=verb.lower()),
     }
     if verb == "INFO":

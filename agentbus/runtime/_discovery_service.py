@@ -213,7 +213,6 @@ class DiscoveryService:
             started=self._started,
             behaviors=definition_of(cell.agent).behaviors,
             source=cell.source,
-            unmarked_gateway=cell.port.bus.users.lacks_mark(cell.name),
             policies={
                 spec.name: policy_of(cell.agent, spec.name).word
                 for spec in definition_of(cell.agent).behaviors.rpc

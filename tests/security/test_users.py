@@ -216,9 +216,9 @@ async def test_requests_in_one_frame_keep_their_own_users(city):
     pytest.fail("no requests have shared a frame")
 
 
-async def test_user_of_prefers_the_verified_user_to_the_payload(city):
+async def test_user_of_ignores_the_payload(city):
     assert await run_turn(await city.context_of(ANNA), user=BERT._asdict()) == "anna"
-    assert await run_turn(city.hall, user=BERT._asdict()) == "bert"
+    assert await run_turn(city.hall, user=BERT._asdict()) == ""
     assert [bool(await city.back.users.get()) for _ in range(2)] == [True, False]
 
 
@@ -403,7 +403,7 @@ async def test_user_of_a_payload_is_marked_as_unverified(city, subject):
     assert listed.asked_by.startswith('hall (unverified user "')
     assert '(user "anna' not in listed.asked_by
     assert await city.approve(listed) == ""
-    assert (await paying).text == f"paid {subject}"
+    assert (await paying).text == "paid "
 
 
 async def test_audit_log_names_the_user_of_model_calls_and_of_unverified_requests(city, tmp_path):

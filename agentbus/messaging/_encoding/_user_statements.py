@@ -70,10 +70,6 @@ class UserStatements:
         """Whether other nodes accept this node's statements."""
         return self._guard is None or (self._signatures is not None and self._signatures.is_gateway)
 
-    def lacks_mark(self, agent: str) -> bool:
-        """Return whether the agent signs users in, although its node is not enrolled as a gateway."""
-        return self.gateways.get(agent, False) and not self.can_issue
-
     def issue(self, frame: Frame) -> None:
         """Add a statement to each message that starts a chain for a user. The chain's id is known only now."""
         if any(cause.signed_in for cause, _ in frame.causes):

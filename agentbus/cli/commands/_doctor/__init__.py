@@ -66,7 +66,6 @@ from ._expiry_checks import (
     identity_findings,
     unreachable_findings,
 )
-from ._gateway_checks import gateway_findings
 from ._isolation_checks import realm_rollup_findings, rollup_findings, uplink_findings
 from ._key_checks import key_findings, running_key_findings
 from ._member_checks import member_findings
@@ -200,8 +199,6 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Problem]:
         if identity is not None:
             for finding in await running_key_findings(link, realm, arguments.timeout):
                 yield finding
-            for finding in gateway_findings(await _services(link, arguments.timeout), realm):
-                yield finding
         async for finding in _check_nodes(link, realm, arguments.timeout):
             yield finding
 
@@ -250,8 +247,6 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
         for finding in await storage:
             yield finding
         for finding in (*await realm_rollup_findings(link, realm, timeout_s), *uplink_findings(realm)):
-            yield finding
-        for finding in gateway_findings(services, name):
             yield finding
         async for finding in _check_nodes(link, name, timeout_s):
             yield finding
