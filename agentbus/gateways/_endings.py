@@ -34,14 +34,22 @@ from ..errors import AgentBusError, AllFailed, HandlerFailed, InvalidBid, NoBids
 
 FINISH_REASONS = {"AnswerCutOff": "length", "AnswerFiltered": "content_filter"}
 """The errors of models that the chat API regards as ordinary ends of an answer."""
-MODEL_SERVER_ERRORS = {
-    "ModelRefused": "the agent's model has refused the request, for example because the question is too long",
-    "ModelUnavailable": "the agent's model is not available",
-    "AnswerBroken": "the answer of the agent's model broke off",
+_LOGGED = ". The agent logs the details at the level info"
+KNOWN_CAUSES = {
+    "ModelRefused": f"the agent's model has refused the request, for example because the question is too long{_LOGGED}",
+    "ModelUnavailable": f"the agent's model is not available{_LOGGED}",
+    "AnswerBroken": f"the answer of the agent's model broke off{_LOGGED}",
+    "AnswerCutOff": "the answer has reached its maximum length",
+    "AnswerFiltered": "a content filter has blocked the answer",
+    "SessionFull": "the question does not fit into its session. Send a shorter question, or start another chat",
+    "SessionLost": "another request has taken over the session",
+    "Cancelled": "the agent's work was cancelled",
+    "Lost": "the agent's process has stopped responding",
 }
-"""Replacements for the texts that quote a model server's address and its response, which may name the account."""
-PUBLIC_CAUSES = frozenset({"", "Cancelled", "SessionFull", "SessionLost", *FINISH_REASONS})
-"""The values of `HandlerFailed.error_type` whose text is meant for callers. Without a type, agentbus has written it."""
+"""What clients read instead of an error's own text, by the name of its class.
+
+Only that name travels with a `HandlerFailed`, and an application may have its own class with the same name.
+"""
 QUOTING_ERRORS = (AllFailed, InvalidBid, NoBids)
 """The errors of agentbus whose texts quote the exceptions of other handlers."""
 PARTLY_DONE = ". The agent may have done part of the work, so check before you retry the request"
@@ -90,8 +98,8 @@ class Ending:
         text = (
             error_text(self.error).encode(errors="replace").decode()
         )  # It may quote a lone surrogate from the request.
-        if self._cause in MODEL_SERVER_ERRORS:
-            text = f"{self._cause}: {MODEL_SERVER_ERRORS[self._cause]}. The agent logs the details at the level info"
+        if self._cause in KNOWN_CAUSES:
+            text = f"{self._cause}: {KNOWN_CAUSES[self._cause]}"
         elif not self._is_public:
             text = concealed(f"{type(self.error).__name__}: {text}")
         if self.started and self.status == PARTLY_DONE_STATUS:
@@ -101,7 +109,7 @@ class Ending:
     @property
     def _is_public(self) -> bool:
         if isinstance(self.error, HandlerFailed):
-            return self.error.error_type in PUBLIC_CAUSES
+            return not self.error.error_type  # Without a type, agentbus has written the text.
         return not isinstance(self.error, QUOTING_ERRORS)
 
     @property

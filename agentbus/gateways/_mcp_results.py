@@ -27,7 +27,7 @@ def text_of_result(result: mcp_types.CallToolResult) -> str:
         texts.append(json.dumps(data, ensure_ascii=False))
     text = "\n".join(filter(None, texts))
     if result.is_error:
-        return FailureText(text or "The tool failed.")
+        return FailureText(text or "The tool failed.").internal()  # Most servers report their exceptions like this.
     structured = StructuredText(text or "Done.")
     structured.data = json.dumps(data) if isinstance(data, dict) else ""
     return structured

@@ -8,6 +8,7 @@ from structlog.testing import capture_logs
 
 from agentbus import Agent, cooperative, rpc
 from agentbus.conversations import Ask, Part, tool
+from agentbus.entities import Entity
 from agentbus.errors import ConfigurationError, Refused
 
 from .desk import ROUTES, office
@@ -64,6 +65,30 @@ async def test_every_protocol_shows_only_a_refusal(how):
                 reply = (await door.post(route, how, agent="shop")).text
             assert (SECRET in reply) == (how == "refusal"), (route, reply)
             assert how == "refusal" or SECRET in logged_error(logs, reply), route
+
+
+async def test_key_function_and_a_class_with_the_name_of_a_public_error_show_no_text():
+    def fail(request):
+        raise RuntimeError(SECRET)
+
+    class Accounts(Entity):
+        state = StringValue
+
+        @rpc(StringValue, StringValue, key=fail)
+        async def repeat(self, asked, ctx):
+            return asked
+
+    class Bookings(Agent):
+        @rpc(StringValue, StringValue)
+        async def repeat(self, asked, ctx):
+            raise type(asked.value, (Exception,), {})(SECRET)
+
+    async with office(agents=["accounts", "bookings"]) as (site, door):
+        await site.node.add(Accounts())
+        await site.node.add(Bookings())
+        for agent, name in (("accounts", "RuntimeError"), ("bookings", "Cancelled"), ("bookings", "SessionFull")):
+            reply = (await door.post("http", name, agent=agent)).text
+            assert (name in reply, SECRET in reply) == (True, False), reply
 
 
 async def test_mcp_tool_shows_only_a_refusal():

@@ -124,6 +124,17 @@ async def test_agent_does_not_start_if_an_entry_matches_no_tool(options):
             await Node("memory://", agents=[desk, McpTools(f"{server.url}/mcp", **options)]).start()
 
 
+async def test_tool_keeps_its_approval_when_a_new_tool_takes_its_name():
+    desk = Approvals(approvers=[KeyPair.create().public])
+    async with weather() as server:
+        server.mcp.add_tool(lambda: "new", name="weather_today")
+        tools = McpTools(f"{server.url}/mcp", approvals={"weather_today": "travel"})
+        async with Node("memory://", agents={"weather": tools, "approvals": desk}) as node:
+            (renamed,) = (name for name in await names(node) if name.startswith("weather_today_"))
+            async with node.stream(CallTool(name=renamed, arguments='{"city": "Oslo"}'), ToolResult) as answer:
+                assert (await anext(answer)).waits_for == "travel"
+
+
 async def test_no_tool_is_offered_after_a_protected_tool_has_disappeared():
     desk = Approvals(approvers=[KeyPair.create().public])
     async with weather() as server:

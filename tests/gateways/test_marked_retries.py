@@ -34,9 +34,10 @@ async def test_retry_is_refused_while_the_first_attempt_runs():
         site.clerk.go.set()
 
 
-async def test_retry_runs_once_if_the_first_attempt_never_arrived():
+async def test_retry_runs_once_if_the_first_attempt_has_not_arrived():
     async with office() as (_, door):
-        assert [(await door.post("chat", "order", RETRY)).status_code for _ in range(2)] == [200, 424]
+        attempts = (RETRY, RETRY, FIRST, FIRST)  # The first attempt arrives late, and the user then orders again.
+        assert [(await door.post("chat", "order", each)).status_code for each in attempts] == [200, 424, 424, 200]
 
 
 async def test_retry_runs_if_no_equal_request_has_started(monkeypatch):
@@ -48,6 +49,7 @@ async def test_retry_runs_if_no_equal_request_has_started(monkeypatch):
             assert (await door.post("chat", text, FIRST)).status_code == 503
         await site.node.add(Clerk())
         assert [(await door.post("chat", text, RETRY)).status_code for text in ("new", "earlier")] == [200, 424]
+        assert (await door.post("chat", "new", FIRST)).status_code == 200
 
 
 async def test_retry_is_not_compared_with_the_requests_of_other_clients(tmp_path):

@@ -35,7 +35,7 @@ from ..._support._type_aliases import unalias
 from ..._support._validation import signature_of
 from ..._text._strings import clip
 from ...agents._handler_context import Context
-from ...errors import DefinitionError, error_text
+from ...errors import DefinitionError
 
 _INTEGERS = ("int32", "int64", "uint32", "uint64", "sint32", "sint64", "fixed32", "fixed64", "sfixed32", "sfixed64")
 _KINDS: dict[int, dict[str, Any]] = {
@@ -183,7 +183,7 @@ class Arguments:
                 mistakes.append(f"{len(found) - MOST} more mistakes")
             raise WrongArguments(f"Not called: {'; '.join(mistakes)}. {self.usage}") from None
         except Exception as error:  # pydantic passes on what a validator or a default factory raises
-            why = f"{type(error).__name__}: {clip(error_text(error), 300)}"
+            why = type(error).__name__  # The caller may be a gateway's client.
             raise WrongArguments(f"Not called: the arguments could not be checked ({why}). {self.usage}") from None
         return {
             name: getattr(given, field)
