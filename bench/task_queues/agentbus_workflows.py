@@ -59,7 +59,7 @@ class Unlimited(Agent):
 
 def create_limited(rate: int | None, running: int | None) -> Agent:
     class Limited(Agent):
-        @rpc(Call, Done, durable=True, priority="urgency", tenant="tenant", middleware=[limit(rate, running=running)])
+        @rpc(Call, Done, durable=True, priority="urgency", tenant="tenant", middleware=(limit(rate, running=running),))
         async def call(self, call: Call, ctx: Context) -> Done:
             return await run_call(call)
 

@@ -18,6 +18,7 @@ from contextlib import AsyncExitStack
 from functools import partial
 from itertools import pairwise
 from signal import SIGCONT, SIGKILL, SIGSTOP
+from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
 from agentbus.testing import Cluster
@@ -112,7 +113,7 @@ async def measure_permits(ground: Ground) -> Measures:
     async with AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(Cluster(1, settings={**SYNC, "http": f"127.0.0.1:{port}"}))
         path = create_starts_file(stack)
-        options = {"url": cluster.url, "starts": str(path), "rate": FAST_RATE, "callers": 32}
+        options: dict[str, Any] = {"url": cluster.url, "starts": str(path), "rate": FAST_RATE, "callers": 32}
         takers = [await start_child(stack, "agentbus_workflows:permit_taker", **options) for _ in range(16)]
         for taker in takers:
             taker.tell(start=True)

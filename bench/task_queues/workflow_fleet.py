@@ -9,6 +9,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
+from typing import Any
 
 from agentbus.testing import Cluster
 
@@ -65,7 +66,7 @@ def create_starts_file(stack: AsyncExitStack) -> Path:
 
 
 @asynccontextmanager
-async def agentbus(ground: Ground, hosts: int = 1, **options: object) -> AsyncGenerator[Fleet]:
+async def agentbus(ground: Ground, hosts: int = 1, **options: Any) -> AsyncGenerator[Fleet]:
     async with AsyncExitStack() as stack:
         url = (await stack.enter_async_context(Cluster(1, settings=SYNC))).url
         path = create_starts_file(stack)
@@ -76,7 +77,7 @@ async def agentbus(ground: Ground, hosts: int = 1, **options: object) -> AsyncGe
 
 
 @asynccontextmanager
-async def dbos(ground: Ground, hosts: int = 1, **options: object) -> AsyncGenerator[Fleet]:
+async def dbos(ground: Ground, hosts: int = 1, **options: Any) -> AsyncGenerator[Fleet]:
     python = ground.peers("dbos")
     async with AsyncExitStack() as stack:
         url = stack.enter_context(running_postgres()).url()
