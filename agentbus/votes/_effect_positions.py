@@ -2,7 +2,7 @@
 
 For each type of decision, the broker stores a *position*, before which all effects are done. A voter runs an effect
 under a lease, so that its copies take turns, and then advances the position. An effect that is interrupted in between
-runs again, with the same idempotency key.
+runs again, with the same idempotency key. Voters are copies if they have the same agent name and the same key.
 
 A position is the size and the root hash of the log. The hash shows whether the position belongs to this log.
 """
@@ -26,15 +26,18 @@ class EffectPositions:
     """The stored positions of one voter in one log.
 
     Args:
+        key: The voter's public key.
         types: The full names of the types that have an effect.
     """
 
-    def __init__(self, ctx: Context, sequence: DecisionSequence, types: Collection[str]) -> None:
+    def __init__(self, ctx: Context, sequence: DecisionSequence, key: str, types: Collection[str]) -> None:
         self._ctx = ctx
         self._sequence = sequence
         self._types = types
+        self._public_key = key
         self._log = str(sequence.charter.log)
-        self._prefix = f"{ctx.me}.effects.{_digest(self._log)}"
+        self._non_member = f"{ctx.me}.effects.{_digest(self._log)}.non-member"
+        self._prefix = f"{ctx.me}.effects.{_digest(f'{self._log} {key}')}"
         self._done: dict[str, int] = {}  # The position of each type, as last read or written.
 
     async def open(self, existing: Collection[str], begin: int | None) -> None:
@@ -45,14 +48,30 @@ class EffectPositions:
             begin: The number of the first decision whose effect is not done, if the program knows it.
 
         Raises:
-            ConfigurationError: It is unknown which effects are done.
+            ConfigurationError: It is unknown which effects are done, or whether the voter is a copy of another.
             LogForked, LedgerInvalid: A position does not belong to this log.
         """
         for kind in self._types:
             if (size := await self._read(kind)) is None:
                 size = self._first_position(kind, existing, begin)
+                await self._check_non_member()
                 await self._advance(kind, size)
             self._done[kind] = size
+
+    async def _check_non_member(self) -> None:
+        """Allow one non-member for each agent name. A second key could belong to a copy that creates its own key."""
+        if self._public_key in self._sequence.charter.members.values():
+            return
+
+        def claim(stored: bytes | None) -> bytes:
+            if stored not in (None, self._public_key.encode()):
+                raise ConfigurationError(
+                    f"the key of {self._ctx.me!r} is not in the charter, and another such key has run effects under "
+                    "this name. Give all copies the same key, or give separate voters different agent names"
+                )
+            return self._public_key.encode()
+
+        await (await open_election_bucket(self._ctx)).modify(self._non_member, claim)
 
     def _first_position(self, kind: str, existing: Collection[str], begin: int | None) -> int:
         size = self._sequence.size
@@ -71,7 +90,7 @@ class EffectPositions:
 
     def call(self, decision_id: str) -> CallKey:
         """Return the identity that all attempts at an effect share."""
-        return CallKey.of(_digest(f"{self._log} {self._ctx.me} {decision_id}"), durable=True, repeatable=True)
+        return CallKey.of(_digest(f"{self._prefix} {decision_id}"), durable=True, repeatable=True)
 
     async def run_once(self, kind: str, number: int, effect: Callable[[], Awaitable[object]]) -> None:
         """Run an effect unless it is done. It waits while the broker is unavailable."""

@@ -167,7 +167,7 @@ class _VoterSession:
         self._sequence = DecisionSequence(first)
         self._effects = effects
         self._effects_from = voter.enacted + 1 if effects_from is None and voter.enacted >= 0 else effects_from
-        self._positions = EffectPositions(ctx, self._sequence, effects)
+        self._positions = EffectPositions(ctx, self._sequence, voter.key.public, effects)
         self._decided_types: set[str] = set()
         self._decided: asyncio.Queue[tuple[AcceptedProposal, DecisionProof]] = asyncio.Queue()
         self._considered: dict[str, asyncio.Task[None]] = {}

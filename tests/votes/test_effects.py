@@ -6,6 +6,7 @@ import pytest
 
 from agentbus import Agent, Message, rpc
 from agentbus.errors import Busy, DefinitionError
+from agentbus.security import KeyPair
 from agentbus.testing import Simulation
 from agentbus.votes import Voter, enacts, propose
 from agentbus.votes._ballots import Ballot
@@ -139,3 +140,39 @@ async def test_decision_with_unknown_fields_stops_the_voter(sim):
 def test_enacts_requires_replay(options):
     with pytest.raises(DefinitionError, match="needs replay="):
         enacts(Use, **options)
+
+
+def district(key, keys):
+    class District(Voter):
+        @enacts(Undo, replay=False)
+        async def pay(self, decision, ctx):
+            keys.append((key, ctx.idempotency_key))
+
+    return District(CHARTER, key)
+
+
+@pytest.mark.parametrize("names", [("east", "south"), ("east", "new"), ("east", "south", "east")])
+def test_effect_runs_once_for_each_key_under_one_agent_name(names):
+    async def scenario(sim):
+        hall, _ = await city(sim, names=("north",))
+        runs = []
+        for number, name in enumerate(names):
+            await sim.node(f"district-{number}", agents=[district(KEYS[name], runs)])
+        await sim.sleep(3)
+        await grant(sim, hall)
+        assert sorted(key.public for key, _ in runs) == sorted(KEYS[name].public for name in set(names))
+        assert len({idempotency_key for _, idempotency_key in runs}) == 2
+
+    Simulation(seed=1).run(scenario)
+
+
+@simulated
+async def test_effect_is_not_repeated_by_a_non_member_that_creates_a_key_at_each_start(sim):
+    hall, _ = await city(sim, names=("north",))
+    runs = []
+    for name in ("first", "second"):
+        await sim.node(name, agents=[district(KeyPair.create(), runs)])
+        await sim.sleep(3)
+    await grant(sim, hall)
+    assert len(runs) == 1
+    assert "Give all copies the same key" in logged(sim, "cannot start")[0]["error"]
