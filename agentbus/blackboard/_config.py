@@ -29,7 +29,7 @@ class BlackboardConfig:
         forget_s: How long a deleted note keeps its entry. It stays deleted after that time too.
         max_ahead_s: A note that is further ahead of this node's clock is rejected until the clock catches up.
         max_entries: The limit for this node's additions, counting notes, recent deletions and counters. In addition, a
-            board has room for 32 times as many tallies, and 8 times as many ranges of deleted notes.
+            board has room for 32 times as many tallies, and 8 times as many old deletions and ranges of deleted notes.
         max_bytes: The approximate maximum size of all notes together.
         max_value_bytes: The maximum size of one note.
         message_bytes: The approximate maximum size of one gossip message.

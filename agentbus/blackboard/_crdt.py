@@ -164,7 +164,7 @@ class Board:
         root: The XOR of all fingerprints, or 0 for an empty board.
         sums: The XOR of the fingerprints in each bucket.
         weight: The approximate size of all items, in bytes.
-        note_weight: The share of `weight` that is for notes and tombstones.
+        note_weight: The share of `weight` that is for notes and recent tombstones.
         tally_count: The number of tallies.
         range_count: The number of ranges of retired notes.
     """
@@ -174,6 +174,7 @@ class Board:
         self._buckets: list[dict[int, Id]] = [{} for _ in range(BUCKETS)]
         self._counters: dict[str, dict[str, Tally]] = {}
         self._deleted: dict[Id, Note] = {}
+        self._archived: dict[Id, Note] = {}
         self._retired: dict[str, list[Retired]] = {}  # The ranges of each actor, in order.
         self.root = 0
         self.sums = [0] * BUCKETS
@@ -236,6 +237,12 @@ class Board:
         for item in other:
             self.merge(item)
 
+    def archive(self, which: Id) -> None:
+        """Stop counting a tombstone in `entries` and `note_weight`. It still wins against earlier writes."""
+        if (tombstone := self._deleted.pop(which, None)) is not None:
+            self._archived[which] = tombstone
+            self.note_weight -= tombstone.weight
+
     def discard(self, which: Id) -> None:
         """Remove an item by id from this copy only. A merge may bring it back."""
         known = self._items.pop(which, None)
@@ -257,7 +264,7 @@ class Board:
             self.range_count -= 1
             if not ranges:
                 del self._retired[item.actor]
-        else:
+        elif self._archived.pop(which, None) is None:
             self.note_weight -= item.weight
 
     # -- reading ---------------------------------------------------------------------------------------------------
@@ -300,13 +307,18 @@ class Board:
 
     @property
     def entries(self) -> int:
-        """The number of notes, tombstones and counters."""
-        return len(self._items) - self.tally_count - self.range_count + len(self._counters)
+        """The number of notes, recent tombstones and counters."""
+        return len(self._items) - self.tally_count - self.range_count - len(self._archived) + len(self._counters)
 
     @property
     def deleted(self) -> Mapping[Id, Note]:
-        """The notes that mark a deletion (tombstones), by id."""
+        """The notes that mark a recent deletion (tombstones), by id."""
         return self._deleted
+
+    @property
+    def archived(self) -> Mapping[Id, Note]:
+        """The tombstones that no longer count as entries, by id."""
+        return self._archived
 
     @property
     def spelled(self) -> bytes:

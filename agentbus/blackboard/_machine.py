@@ -22,6 +22,7 @@ from functools import partial
 
 from .. import _upward as upward
 from ..errors import BoardFull
+from ._archive import TombstoneArchive
 from ._config import BlackboardConfig
 from ._crdt import BUCKETS, MAX_WHOLE, Board, HybridClock, Id, Item, Note, Retired, Tally
 from ._model import Add, Ahead, Changed, Effect, Event, Outdone, Packet, PacketKind, Peers, Put, Send
@@ -31,6 +32,8 @@ SLACK = 2
 """The factor by which entries of other nodes may exceed the limits."""
 RANGES_PER_ENTRY = 8
 """A board keeps this many ranges of retired notes for each of `max_entries`."""
+TOMBSTONES_PER_ENTRY = 8
+"""A board keeps this many tombstones that are older than `forget_s` for each of `max_entries`."""
 TALLIES_PER_ENTRY = 32
 """A board has room for this many tallies for each of `max_entries`."""
 SWEEPS = 100
@@ -76,6 +79,7 @@ class Gossip:
         self._serial = 0  # The last number that this instance has given to a note.
         self._unsent: set[str] = set()  # The keys whose note was written here, and has not left this node.
         self._retirement = Retirement(self.board, config.max_entries * RANGES_PER_ENTRY)
+        self._archive = TombstoneArchive(self.board, config.max_entries * TOMBSTONES_PER_ENTRY)
         self._others: tuple[str, ...] = ()
         self._news: dict[Id, int] = {}  # The changes to spread, with their remaining rounds.
         self._at = now + rng.random() * config.period_s
@@ -171,7 +175,7 @@ class Gossip:
 
     def _has_room(self, item: Item, times: int) -> bool:
         board, max_entries = self.board, self.config.max_entries * times
-        known = board.get(item.id)
+        known = None if item.id in board.archived else board.get(item.id)
         match item:
             case Retired():
                 return board.range_count < max_entries * RANGES_PER_ENTRY
@@ -310,9 +314,11 @@ class Gossip:
                 return False
             self._clock.hear(item.stamp)
             if self._forgettable(item, wall) and board.note(item.key) is None:
-                return False  # This old tombstone deletes nothing here, and would otherwise circulate forever.
+                self._archive.offer(item)
+                return False  # It deletes nothing here, so it is no news for watches or for other nodes.
         joined = board.joined(item)
-        if joined.weight > self.config.message_bytes or not self._has_room(joined, SLACK):
+        outdated = joined is board.archived.get(item.id)  # It changes nothing, so it needs no room.
+        if joined.weight > self.config.message_bytes or not (outdated or self._has_room(joined, SLACK)):
             self.refused_full += 1
             return False
         before = board.get(item.id)
@@ -325,7 +331,8 @@ class Gossip:
 
     def _forget(self, wall: float) -> None:
         for which in [which for which, note in self.board.deleted.items() if self._forgettable(note, wall)]:
-            self.board.discard(which)
+            self.board.archive(which)
+        self._archive.sweep()
 
     def _forgettable(self, note: Note, wall: float) -> bool:
         return note.value is None and note.stamp.wall_ms < (wall - self.config.forget_s) * 1000.0

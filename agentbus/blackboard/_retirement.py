@@ -1,9 +1,9 @@
 """Keep deleted notes deleted after their tombstones are forgotten.
 
-Tombstones must go, or a board with changing keys would fill up. A node that returns from a long partition then offers
-notes that the others lack, and age cannot show whether such a note was deleted or was never seen. Each writer therefore
-numbers its notes, and the boards share the ranges of numbers that were overwritten or deleted. A board that is offered
-such a note replies with a new tombstone. Any other note is accepted, however old it is.
+The oldest tombstones must go, or a board with changing keys would fill up. A node that returns from a long partition
+then offers notes that the others lack, and age cannot show whether such a note was deleted or was never seen. Each
+writer therefore numbers its notes, and the boards share the ranges of numbers that were overwritten or deleted. A board
+that is offered such a note replies with a new tombstone. Any other note is accepted, however old it is.
 
 Reference: the causal context of dots in P. Almeida, A. Shoker, C. Baquero, "Delta state replicated data types" (2018).
 """

@@ -97,7 +97,7 @@ class Blackboard(Agent):
             node=ctx.node,
             team=ctx.me,
             root=machine.board.root,
-            notes=len(machine.board) - deleted - tallies - machine.board.range_count,
+            notes=len(machine.board) - deleted - tallies - machine.board.range_count - len(machine.board.archived),
             deleted=deleted,
             tallies=tallies,
             bytes=machine.board.weight,

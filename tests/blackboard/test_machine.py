@@ -370,9 +370,53 @@ def test_many_deletions_leave_one_range_for_each_writer() -> None:
         world.run(2)
         world.put("b", f"k{number}", None)
     world.run(20)
-    assert [list(machine.board) for machine in world.machines.values()] == [
+    assert [[item for item in each.board if isinstance(item, Retired)] for each in world.machines.values()] == [
         [Retired(world.machines["a"].actor, 1, 60)]
     ] * 2
+    assert [(each.board.entries, each.board.note_weight) for each in world.machines.values()] == [(0, 0)] * 2
+
+
+@pytest.mark.parametrize("split_s", [0, 60])
+@pytest.mark.parametrize("story", ["edited, deleted", "created, deleted", "deleted, edited"])
+def test_last_write_wins_after_a_partition_of_any_length(story: str, split_s: int) -> None:
+    world = World(*"abc", config=BlackboardConfig(period_s=1.0, forget_s=20.0))
+    if "edited" in story:
+        world.put("a", "x", 1)
+    world.rounds_until_same()
+    world.cut = {"c"}
+    for step in story.split(", "):
+        if step == "deleted":
+            world.put("a", "x", 3)
+            world.put("a", "x", None)
+        else:
+            world.put("c", "x", 2)
+        world.run(3)
+    for name in "ab":  # No process that has seen the deletion is left.
+        world.run(split_s / 2 + 3)
+        world.start(name)
+    world.run(10)
+    world.cut.clear()
+    world.rounds_until_same()
+    assert world.machines["c"].board.notes() == ({} if story.endswith("deleted") else {"x": 2})
+
+
+def test_old_deletions_are_limited_and_take_no_room() -> None:
+    world = World("a", "b", config=BlackboardConfig(period_s=1.0, forget_s=2.0, max_entries=2))
+    for number in range(40):
+        world.cut = {"b"} if 10 < number < 35 else set()
+        writer = "ab"[number % 2]
+        world.put(writer, f"k{number}", 1)
+        world.put(writer, f"k{number}", None)
+        world.run(4)
+    world.run(10)
+    assert world.same()
+    assert set(world.machines["a"].board.archived) == {Id(f"k{number}") for number in range(24, 40)}
+    world.hear("a", beat(Note("older", Stamp(1, 0, "c@1"), None)))
+    assert world.same()
+    for key in ("k38", "k39"):
+        world.put("a", key, 1)
+    with pytest.raises(BoardFull):
+        world.put("a", "k37", 1)
 
 
 def test_ranges_of_the_oldest_writers_are_dropped_at_the_limit() -> None:
@@ -398,14 +442,13 @@ def test_tallies_of_crashed_nodes_take_no_room_from_notes_and_counters() -> None
     assert world.machines["a"].board.tally_count == 2 * 32 * SMALL.max_entries
 
 
-def test_an_old_deletion_is_taken_where_it_deletes_and_nowhere_else() -> None:
+def test_an_old_deletion_takes_no_entry_and_is_no_change_for_watches() -> None:
     world = World("a", config=BlackboardConfig(period_s=1.0, forget_s=50.0))
     board = world.machines["a"].board
     old = Note("x", Stamp(int((WALL - 60.0) * 1000), 0, "b@1"), None)
-    world.hear("a", beat(old))
-    assert len(board) == 0
+    assert world.hear("a", beat(old)) == []
+    assert board.entries == 0
     world.hear("a", beat(replace(old, stamp=Stamp(int((WALL - 70.0) * 1000), 0, "b@1"), value=1)))
-    world.hear("a", beat(old))
     assert board.note("x") is None
     world.run(2)
     assert board.entries == 0
