@@ -66,6 +66,12 @@ DEFAULT_BACKOFF = Backoff(max_s=LONGEST_PAUSE_S)
 """The delays of a behavior that sets neither `backoff` nor `max_deliver`. It is recognized by its identity."""
 
 
+def _is_factory(value: object) -> bool:
+    """Returns whether the value is a function such as `limit`, which creates a middleware."""
+    is_built_in = getattr(value, "__module__", None) == f"{__package__}._middleware"
+    return is_built_in and getattr(value, "__qualname__", "").isidentifier()  # Their results are nested functions.
+
+
 def wrappers(given: object, where: str) -> tuple[upward.Middleware, ...]:
     """Validates a `middleware=` argument. Raises `DefinitionError` unless it is a collection of functions."""
     if callable(given) or not isinstance(given, Iterable):
@@ -77,6 +83,8 @@ def wrappers(given: object, where: str) -> tuple[upward.Middleware, ...]:
             raise DefinitionError(
                 f"{where}: {each!r} is not a middleware. Use a function that takes and returns a handler."
             )
+        if _is_factory(each):
+            raise DefinitionError(f"{where}: the middleware {each.__name__} needs brackets: write {each.__name__}(...)")
     return found
 
 

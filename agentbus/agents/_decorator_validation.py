@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from annotationlib import Format
 from collections.abc import Callable
 from contextlib import suppress
 from functools import wraps
@@ -29,6 +30,11 @@ def usage_example[F: Callable[..., Any]](example: str) -> Callable[[F], F]:
             try:
                 signature_of(decorator).bind(*arguments, **named)
             except TypeError as error:
+                for option in sorted({"priority", "tenant"} & named.keys() - signature_of(decorator).parameters.keys()):
+                    raise DefinitionError(
+                        f"@{decorator.__name__} has no {option}=, because only a durable method computes it. Pass "
+                        f"{option}= to @rpc(..., durable=True). The work that such a turn causes inherits the value."
+                    ) from None
                 raise DefinitionError(f"@{decorator.__name__}: {error}: write {example}") from None
             return decorator(*arguments, **named)
 
@@ -84,8 +90,10 @@ def check_unsigned(where: str, decorator: str, unsigned: object) -> None:
 
 def key_function(where: str, kind: type[Message], key: object) -> Callable[[Any], Any] | None:
     """Returns the function for a `key=` argument, which may be a field's name or a path such as ``order.id``."""
-    if key is None or callable(key):
-        return key
+    if key is None:
+        return None
+    if callable(key):
+        return _function_of_message(where, "key", key)
     return _field_reader(where, kind, "key", key, (str, int))
 
 
@@ -100,8 +108,23 @@ def rank_function(
     if inspect.iscoroutinefunction(value):
         raise DefinitionError(f"{where}: {option}= cannot await a function. Write a regular function.")
     if callable(value):
-        return value
+        return _function_of_message(where, option, value)
     return _field_reader(where, kind, option, value, (int,) if option == "priority" else (str, int))
+
+
+def _function_of_message(where: str, option: str, function: Callable[..., Any]) -> Callable[[Any], Any]:
+    try:
+        signature = inspect.signature(function, follow_wrapped=False, annotation_format=Format.FORWARDREF)
+    except TypeError, ValueError:  # Some built-in functions have no signature.
+        return function
+    try:
+        signature.bind(None)
+    except TypeError:
+        raise DefinitionError(
+            f"{where}: {option}= is called with the message, but the function takes "
+            f"({', '.join(signature.parameters)}). Write {option}=lambda message: ..."
+        ) from None
+    return function
 
 
 def _field_reader(

@@ -250,6 +250,7 @@ class AwardSender(RequestCall, ABC):
             decision=before.decision,
             from_stored_work=before.from_stored_work,
             rank=before.rank,
+            held_limits=before.held_limits,
         )
         asking = TIMED if self._stream_timeouts is None else IN_TIME if request.timeout_s < inf else IN_PARTS
         route = self._route(sent.message, name_of(bidder), sent.inbox, asking)

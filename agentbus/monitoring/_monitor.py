@@ -64,6 +64,7 @@ class Monitor(NodeExtension):
     | ``queued_messages``, ``restarts_total``, ``skipped_repetitions_total`` | none |
     | ``durable_waiting_events``, ``durable_retrying_events`` | ``durable`` |
     | ``limit_waiting_calls``, ``limit_running_calls``, ``limit_started_calls_total`` | ``limit`` |
+    | ``limit_paused_copies`` | ``limit`` |
     | ``entity_partitions``, ``entity_waiting_events``, ``entity_retrying_keys``, ``entity_commits_total`` | none |
     | ``entity_overdue_reminders``, ``entity_missing_types``, ``entity_bucket_full`` | none |
     | ``tool_calls_total``, ``tool_failures_total``, ``tool_seconds_total`` | ``tool`` |

@@ -74,6 +74,9 @@ OF_LIMITS = {
     ),
     "running": _Family("limit_running_calls", "Calls that hold a slot of a limit.", ("limit",), counter=False),
     "started": _Family("limit_started_calls", "Calls that a limit has let start.", ("limit",)),
+    "paused": _Family(
+        "limit_paused_copies", "Copies that know that a Retry-After pauses a limit.", ("limit",), counter=False
+    ),
 }
 OF_ENTITIES = {
     "partitions": _Family("entity_partitions", "Partitions that the copy holds.", counter=False),

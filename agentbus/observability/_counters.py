@@ -256,11 +256,13 @@ class LimitStatistics:
         waiting: The calls that wait for a permit. The copy that keeps the limit also counts the parked turns.
         running: The calls that hold a slot.
         started: The permits that were used.
+        paused: 1 while this copy knows that a ``Retry-After`` pauses the limit, and otherwise 0.
     """
 
     waiting: int = 0
     running: int = 0
     started: int = 0
+    paused: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -15,6 +15,7 @@ from typing import Any
 from ..._support._variable_block import VariableBlock
 from ...errors import ConfigurationError
 from ...messaging._encoding._idempotency import Attempt, hosted_work_key
+from .._enclosing_permits import pause_enclosing_limits
 
 
 @dataclass(slots=True, eq=False)
@@ -73,8 +74,9 @@ async def call_step(step: PlainStep) -> Any:
         with VariableBlock(_running, step):
             result: Any = step.function(*step.args)
             return await result if isawaitable(result) else result
-    except BaseException:
+    except BaseException as error:
         step.has_failed = True
+        pause_enclosing_limits(error)
         raise
 
 

@@ -27,6 +27,7 @@ from typing import Any
 
 from ..._concurrency._platform import after_fork, require_unix
 from ...agents._agent_and_node_views import Handled
+from ...agents._enclosing_permits import enclosing_permits
 from ...errors import Busy, DefinitionError
 from ._work_subprocess_handle import WorkerProcess, packed
 from ._work_subprocess_main import Result, result_of
@@ -232,6 +233,8 @@ class Executor:
         ended.add_done_callback(lambda _: self._free_slot(call))
         call = self.running[ended] = RunningCall(name, owner, ended, in_process=process)
         ended.add_done_callback(self.running.pop)
+        for permit in enclosing_permits.get():
+            permit.keep_until(ended)
         interrupt = self._begin(ended, name, function, args, process=process, takes_s=takes_s)
         try:
             value, error = await asyncio.shield(ended)

@@ -14,6 +14,8 @@ BATCH_S = 0.04
 """A high rate grants the permits of this many seconds together, which saves messages and writes."""
 CATCH_UP = 0.1
 """The share of a period's permits that a backlog may get at once after a delay."""
+PROBE_S = 10.0
+"""Seconds for which other calls wait after the first call that follows a cut pause."""
 
 
 class LimitAccounts:
@@ -37,6 +39,8 @@ class LimitAccounts:
         self._check_s: dict[str, float] = {}  # when time alone changes a tenant's state
         self._checks: list[tuple[float, str]] = []  # a heap, which may have outdated entries
         self.paused_until_s = -inf
+        self._is_pause_cut = False  # whether the service has asked for a longer pause
+        self._probing_until_s = -inf
 
     def _usages(self, tenant: str) -> tuple[PermitUsage, ...]:
         terms = self._terms
@@ -64,9 +68,23 @@ class LimitAccounts:
 
     # -- the whole limit -----------------------------------------------------------------------------------------------
 
+    def pause(self, until_s: float, *, is_cut: bool) -> None:
+        self.paused_until_s = max(self.paused_until_s, until_s)
+        self._is_pause_cut |= is_cut
+
+    def note_call(self, now: float) -> None:
+        """Let the first call after a cut pause find out alone whether the service accepts calls again."""
+        if self._is_pause_cut:
+            self._is_pause_cut = False
+            self._probing_until_s = now + PROBE_S
+
+    @property
+    def _closed_until_s(self) -> float:
+        return max(self.paused_until_s, self._probing_until_s)
+
     def room_s(self, wanted: int = 1) -> float:
         """Return the time from which there is room for permits, or infinity if that depends on a report."""
-        return max(self.paused_until_s, self._total.due_s(wanted)) if self._total.has_free_slot else inf
+        return max(self._closed_until_s, self._total.due_s(wanted)) if self._total.has_free_slot else inf
 
     def paced_room_s(self) -> float:
         """Like `room_s`, for a permit that must keep the even pace."""
@@ -89,7 +107,7 @@ class LimitAccounts:
         self._next_s += self._spacing_s
 
     def end_batch(self, now: float, *, has_waiting: bool) -> None:
-        self._is_backlog = has_waiting and max(self._total.due_s(), self._next_s, self.paused_until_s) > now
+        self._is_backlog = has_waiting and max(self._total.due_s(), self._next_s, self._closed_until_s) > now
 
     # -- tenants -------------------------------------------------------------------------------------------------------
 
@@ -124,7 +142,8 @@ class LimitAccounts:
     def save(self, record: LimitRecord, now: float) -> None:
         self._total.expire(now)
         self._total.save(record.starts, now)
-        record.pause_s = max(0.0, self.paused_until_s - now)
+        record.pause_s = max(0.0, self._closed_until_s - now)
+        record.is_pause_cut = self._is_pause_cut
         for tenant, usage in self._tenants.items():
             if usage.unused_s > now:
                 usage.save(record.tenant_starts[tenant], now)
@@ -132,6 +151,6 @@ class LimitAccounts:
     def load(self, record: LimitRecord, written_s: float) -> None:
         """Continue from a record that was written no later than `written_s`."""
         self._total.load(record.starts, written_s)
-        self.paused_until_s = written_s + record.pause_s
+        self.pause(written_s + record.pause_s, is_cut=record.is_pause_cut)
         for tenant in sorted(record.tenant_starts) if self._terms.has_tenants else ():
             self._usages(tenant)[-1].load(record.tenant_starts[tenant], written_s)

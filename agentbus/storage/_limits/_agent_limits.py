@@ -164,13 +164,13 @@ class AgentLimits:
         """Run a handler with a permit. `name` is the name from `bind`, if any."""
         if middleware_call_of(ctx) is not None and not isinstance(ctx, JournaledContext):
             return await call()  # The middleware only checks a caller of a durable method.
-        if isinstance(ctx, JournaledContext) and ctx.waits.is_resumed and not limit.terms.has_slots:
-            return await call()
         if name or limit not in self._names:
             holder = self._unnamed(limit, name or full_name(message).replace(".", "-"))
         else:
             holder = self._named(limit)
         with Permit(ctx, holder, self._waiting, is_handler=True, may_park=True) as permit:
+            if isinstance(ctx, JournaledContext) and ctx.waits.is_resumed and not holder.has_slots:
+                return await permit.guard(call)  # Its start was counted, but its errors may still pause the limit.
             return await permit.run(call)
 
     def permit(self, ctx: Context, limit: object, *, may_park: bool | None = None) -> Permit:

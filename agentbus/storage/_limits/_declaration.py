@@ -28,7 +28,11 @@ class FleetLimit:
         terms = LimitTerms(*conditions)
         for name in "rate", "period_s", "tenant_rate":
             value: Any = getattr(terms, name)
-            if not (0 < value < inf if is_number(value) else value is None and name != "period_s"):
+            if not (
+                0 < value < inf
+                if is_number(value) and not isinstance(value, bool)
+                else value is None and name != "period_s"
+            ):
                 raise ConfigurationError(f"limit: {name}={shown(value)} is invalid. Pass a number above 0.")
         for name in "running", "tenant_running":
             value = getattr(terms, name)
@@ -37,6 +41,11 @@ class FleetLimit:
         check_duration("limit: period_s", terms.period_s)
         if terms.rate is None and not terms.has_slots and not terms.has_tenants:
             raise ConfigurationError("limit() has no condition. Pass a rate, as in limit(10), or limit(running=4).")
+        if terms.rate is None and terms.tenant_rate is None and terms.period_s != LimitTerms().period_s:
+            raise ConfigurationError(
+                "limit: period_s= is the period of a rate, but there is none. Pass a rate, as in "
+                "limit(600, period_s=60, running=4), or leave period_s= out."
+            )
         self.terms = terms
         self.owner: type | None = None
         built_in(self)

@@ -11,11 +11,12 @@ import contextvars
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import partial
 from itertools import islice
-from math import inf
+from math import ceil, inf
+from typing import Any
 
 from ..._concurrency._tasks import cancel
 from ...agents._agent_and_node_views import AgentView
@@ -34,6 +35,8 @@ GATHER_S = 0.05
 """The longest time for which a request behind other requests waits to share a report."""
 MAX_REQUESTS = 1024
 """The most requests in one report."""
+LONGEST_PAUSE_S = 300.0
+"""A longer ``Retry-After`` is cut, so that one wrong header cannot stop a service for a day."""
 
 
 class TicketState(Enum):
@@ -51,14 +54,18 @@ class PermitTicket:
     Attributes:
         on_change: Is called when the keeper has granted or called the ticket, and when its slot is lost.
         is_next: Whether the ticket belongs to a called turn, and so goes first.
+        is_left: Whether its call has ended, so that only its threads keep the slot.
         valid_until_s: The latest time at which a granted ticket may start.
+        threads: The ends of the functions that its call runs with `Context.work`.
     """
 
     request: PermitRequest
     on_change: Callable[[], None]
     state: TicketState = TicketState.WAITING
     is_next: bool = False
+    is_left: bool = False
     valid_until_s: float = -inf
+    threads: set[asyncio.Future[Any]] = field(default_factory=set[asyncio.Future[Any]])
 
 
 class PermitHolder:
@@ -83,7 +90,11 @@ class PermitHolder:
         self._tickets: dict[int, PermitTicket] = {}
         self._ticket_number = first_number
         self._waiting_count = 0  # of the tickets that are not parked
-        self._paused_until_s = -inf
+        self._log = host.log
+        self._keeper_has_slots = False
+        self._paused_until_s = -inf  # by the errors of this copy
+        self._is_pause_cut = False
+        self._known_pause_end_s = -inf  # by the errors of any copy
         # The contents of the next report.
         self._requests: dict[int, PermitRequest] = {}
         self._report = LimitReport(is_full=True)
@@ -101,6 +112,11 @@ class PermitHolder:
         self._started_count = 0
 
     # -- tickets -------------------------------------------------------------------------------------------------------
+
+    @property
+    def has_slots(self) -> bool:
+        """Whether a call holds a slot until it ends. During a release, the keeper or its successor may need that."""
+        return self.terms.has_slots or self._keeper_has_slots
 
     def open(self, request: PermitRequest, on_change: Callable[[], None]) -> PermitTicket:
         """Ask for a permit. The caller must `close` the ticket."""
@@ -129,13 +145,18 @@ class PermitHolder:
         self._started_count += 1
         self._report.started.append(ticket.request.ticket)
         ticket.state = TicketState.RUNNING
-        if not self.terms.has_slots:
+        if not self.has_slots:  # The next keeper may have slots, so it cannot infer this end.
             del self._tickets[ticket.request.ticket]
+            self._report.ended.append(ticket.request.ticket)
         self._changed()
         return True
 
     def close(self, ticket: PermitTicket) -> None:
-        """Withdraw a ticket, or free its slot."""
+        """Withdraw a ticket, or free its slot as soon as its threads have ended."""
+        if ticket.threads:
+            ticket.on_change = lambda: None
+            ticket.is_left = True
+            return
         number, is_parked = ticket.request.ticket, ticket.request.is_parked
         self._waiting_count -= ticket.state is TicketState.WAITING and not is_parked
         ticket.state = TicketState.CLOSED
@@ -144,10 +165,35 @@ class PermitHolder:
             self._report.ended.append(number)
             self._changed(GATHER_S if is_parked else 0.0)
 
+    def keep_until(self, ticket: PermitTicket, ended: asyncio.Future[Any]) -> None:
+        """Keep a ticket's slot until a thread has ended, because a thread cannot be cancelled."""
+
+        def note_end(_: object) -> None:
+            ticket.threads.discard(ended)
+            if ticket.is_left:
+                self.close(ticket)
+
+        ticket.threads.add(ended)
+        ended.add_done_callback(note_end)
+
     def pause(self, seconds: float) -> None:
-        """Let no copy start a call for this long."""
-        self._paused_until_s = max(self._paused_until_s, self._loop.time() + seconds)
-        self._changed()
+        """Let no copy start a call for this long, or for `LONGEST_PAUSE_S`."""
+        until_s = self._loop.time() + min(seconds, LONGEST_PAUSE_S)
+        if until_s >= self._paused_until_s:
+            self._paused_until_s = until_s
+            self._is_pause_cut = seconds > LONGEST_PAUSE_S
+            self._note_pause(min(seconds, LONGEST_PAUSE_S))
+            self._changed()
+
+    @property
+    def pause_s(self) -> float:
+        """The rest of a pause, as far as this copy knows."""
+        return max(0.0, self._known_pause_end_s - self._loop.time())
+
+    def _note_pause(self, seconds: float) -> None:
+        if not self.pause_s and seconds > HEARTBEAT_S:  # A shorter one may be the echo of a pause that has just ended.
+            self._log.warning("a limit is paused, as Retry-After has asked", limit=self.name, pause_s=ceil(seconds))
+        self._known_pause_end_s = max(self._known_pause_end_s, self._loop.time() + seconds)
 
     def statistics(self) -> LimitStatistics:
         tickets = self._tickets.values()
@@ -156,6 +202,7 @@ class PermitHolder:
             waiting=self._waiting_count + sum(keeps for each in tickets if each.request.is_parked),
             running=sum(each.state is TicketState.RUNNING for each in tickets),
             started=self._started_count,
+            paused=int(self.pause_s > 0),
         )
 
     # -- reports -------------------------------------------------------------------------------------------------------
@@ -199,6 +246,7 @@ class PermitHolder:
         report.term = election.term
         report.number = self._report_number
         report.pause_s = max(0.0, self._paused_until_s - now)
+        report.is_pause_cut = self._is_pause_cut and report.pause_s > 0
         if self._owes_report:
             self._last_change = report.number
         self._owes_report = False
@@ -258,6 +306,8 @@ class PermitHolder:
         if reply.needs_full_report or reply.previous not in (0, self._reply_number):
             self._send_full_report()
         self._reply_number = reply.number
+        self._keeper_has_slots = reply.has_slots
+        self._note_pause(reply.pause_s)
         self._acknowledge(reply.acknowledged)
         for ticket in self._open_among(reply.lost):
             self._lose(ticket)
@@ -287,6 +337,7 @@ class PermitHolder:
         """Return all tickets, and hand the limit over."""
         try:
             for ticket in list(self._tickets.values()):
+                ticket.threads.clear()  # The agent has waited for them as long as it may.
                 self.close(ticket)
                 if not ticket.request.is_parked:  # A task that has outlived its agent must not wait for ever.
                     ticket.on_change()

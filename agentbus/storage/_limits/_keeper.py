@@ -120,7 +120,7 @@ class Keeper:
             if acknowledges_all or machine.has_news:
                 acknowledged_s = now if acknowledges_all else acknowledged_s
                 await self._store(machine.record(now), self._port.bus.inbox)
-                for inbox, reply in machine.replies(acknowledges_all=acknowledges_all):
+                for inbox, reply in machine.replies(self._now(), acknowledges_all=acknowledges_all):
                     self._send(inbox, reply)
             due_s = min(machine.due_s, now + CHECK_S if machine.holders else inf)
             await wait_for_event(self._changed, None if due_s == inf else max(SHORTEST_WAIT_S, due_s - self._now()))
@@ -141,6 +141,7 @@ class Keeper:
     def _send(self, inbox: str, reply: LimitGrants) -> None:
         reply.limit = self._name
         reply.term = self.term
+        reply.has_slots = self._terms.has_slots
         self._port.put_alone(inbox, reply, 0, "")
 
     def _check_holders(self, machine: KeeperMachine, now: float) -> None:

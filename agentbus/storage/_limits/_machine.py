@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from math import inf
+from typing import NamedTuple
 
 from ..._support._line import Line, Rank
 from ._accounts import LimitAccounts
@@ -71,6 +72,12 @@ class _ParkedPlace:
     tickets: dict[tuple[KnownHolder, int], None] = field(default_factory=dict[tuple[KnownHolder, int], None])
 
 
+class _Reservation(NamedTuple):
+    until_s: float
+    tenant: str
+    waker: KnownHolder
+
+
 class KeeperMachine:
     """The line and the permits of one limit, during one keeper's term.
 
@@ -83,12 +90,11 @@ class KeeperMachine:
     """
 
     def __init__(self, terms: LimitTerms, record: LimitRecord, written_s: float, now: float) -> None:
-        self._terms = terms
         self._accounts = LimitAccounts(terms)
         self._line: Line[_KnownTicket | _ParkedPlace] = Line()
         self._front: Line[_KnownTicket | _ParkedPlace] = Line()  # the turns that were called
         self._parked: dict[int, _ParkedPlace] = {}  # by turn
-        self._reserved: dict[int, tuple[float, str]] = {}  # by turn, the end and the tenant, with the earliest first
+        self._reserved: dict[int, _Reservation] = {}  # by turn, with the earliest first
         self._called: dict[int, None] = {}  # the turns that go first, with the oldest first
         self._reply_count = 0
         self._entry_count = 0  # of the last record
@@ -112,7 +118,7 @@ class KeeperMachine:
         holder.is_synced = report.is_full or (holder.is_synced and report.number == holder.number + 1)
         holder.next_reply().needs_full_report = not holder.is_synced
         if report.pause_s:
-            self._accounts.paused_until_s = max(self._accounts.paused_until_s, now + report.pause_s)
+            self._accounts.pause(now + report.pause_s, is_cut=report.is_pause_cut)
             self.has_news = True
         if not holder.is_synced:
             self.has_news = True
@@ -131,8 +137,7 @@ class KeeperMachine:
         unstarted = set(report.unstarted)
         still_open = unstarted.union(report.started)
         reply = holder.next_reply()
-        if self._terms.has_slots:
-            reply.lost.extend(number for number in report.started if number not in holder.permits)
+        reply.lost.extend(number for number in report.started if number not in holder.permits)
         reply.granted.extend(number for number in holder.permits if number in unstarted)
         self.has_news |= bool(reply.lost or reply.granted)
         self._close(holder, [each for each in (*holder.permits, *holder.waiting) if each not in still_open], now)
@@ -147,6 +152,8 @@ class KeeperMachine:
         """Free the permits of a holder that has ended or is silent."""
         self._close(holder, [*holder.permits, *holder.waiting], now)
         del self.holders[holder.inbox]
+        for turn in [turn for turn, each in self._reserved.items() if each.waker is holder]:
+            self._end_reservation(turn)
 
     def _enqueue(self, holder: KnownHolder, request: PermitRequest) -> None:
         number, turn = request.ticket, request.turn
@@ -171,13 +178,9 @@ class KeeperMachine:
             self.has_news = True
 
     def _start(self, holder: KnownHolder, number: int, now: float) -> None:
-        if (ticket := holder.permits.get(number)) is None:
-            return
-        if not ticket.has_started:
+        if (ticket := holder.permits.get(number)) is not None and not ticket.has_started:
             ticket.has_started = True
             self._accounts.start(ticket.rank.tenant, now)
-        if not self._terms.has_slots:
-            self._end(holder, number)
 
     def _end(self, holder: KnownHolder, number: int) -> None:
         if (ticket := holder.permits.pop(number, None)) is not None:
@@ -197,7 +200,7 @@ class KeeperMachine:
     def grant(self, now: float) -> None:
         """Grant the permits that are due. Store `record` before you send `replies`."""
         accounts = self._accounts
-        while self._reserved and next(iter(self._reserved.values()))[0] <= now:
+        while self._reserved_until_s <= now:
             self._end_reservation(next(iter(self._reserved)))
         self._update_tenants(now)
         left = MAX_BATCH if self._entry_count < MAX_ENTRIES else 0
@@ -215,20 +218,25 @@ class KeeperMachine:
     @property
     def due_s(self) -> float:
         """The time at which `grant` must be called, unless a report arrives before."""
-        times_s = [self._accounts.tenant_check_s, next(iter(self._reserved.values()), (inf, ""))[0]]
+        times_s = [self._accounts.tenant_check_s, self._reserved_until_s]
         if self._entry_count < MAX_ENTRIES:
             times_s.append(self._accounts.room_s() if self._front.is_ready else inf)
             times_s.append(self._accounts.batch_s(len(self._line)) if self._line.is_ready else inf)
         return min(times_s)
+
+    @property
+    def _reserved_until_s(self) -> float:
+        return next((each.until_s for each in self._reserved.values()), inf)
 
     def _grant(self, item: _KnownTicket | _ParkedPlace, now: float) -> None:
         if isinstance(item, _KnownTicket):
             holder, number = item.holder, item.number
             del holder.waiting[number]
             holder.permits[number] = item
+            self._accounts.note_call(now)
         else:
             holder, number = max(item.tickets, key=lambda ticket: ticket[0].heard_s)
-            self._reserved[item.turn] = now + RESERVED_S, item.rank.tenant
+            self._reserved[item.turn] = _Reservation(now + RESERVED_S, item.rank.tenant, holder)
             self._called[item.turn] = None
             if len(self._called) > REMEMBERED_CALLS:
                 del self._called[next(iter(self._called))]
@@ -240,7 +248,7 @@ class KeeperMachine:
     def _end_reservation(self, turn: int) -> None:
         if (reservation := self._reserved.pop(turn, None)) is None:
             return
-        self._accounts.release(reservation[1], has_started=False)
+        self._accounts.release(reservation.tenant, has_started=False)
         if (place := self._parked.get(turn)) is not None:  # The wake-up has failed, or its report is on the way.
             (self._front if turn in self._called else self._line).add(place, place.rank)
 
@@ -255,7 +263,7 @@ class KeeperMachine:
     def has_replies(self) -> bool:
         return any(holder.reply is not None for holder in self.holders.values())
 
-    def replies(self, *, acknowledges_all: bool) -> list[tuple[str, LimitGrants]]:
+    def replies(self, now: float, *, acknowledges_all: bool) -> list[tuple[str, LimitGrants]]:
         """Take the messages for the holders, each with its inbox."""
         found: list[tuple[str, LimitGrants]] = []
         self.has_news = False
@@ -267,6 +275,7 @@ class KeeperMachine:
             reply.number = self._reply_count
             reply.previous = holder.reply_number
             reply.acknowledged = holder.number
+            reply.pause_s = max(0.0, self._accounts.paused_until_s - now)
             holder.reply_number = reply.number
             holder.reply = None
             found.append((holder.inbox, reply))

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from contextvars import ContextVar
 from hashlib import blake2b
 from inspect import isawaitable
+from math import ceil
 from typing import Any, Self
 
 from ..._concurrency._tasks import wait_for_event
@@ -16,6 +16,7 @@ from ..._support._retry_after import retry_after_of
 from ..._support._variable_block import VariableBlock
 from ...agents._agent import has_transactions
 from ...agents._cross_thread_calls import is_elsewhere
+from ...agents._enclosing_permits import enclosing_permits
 from ...agents._handler_context import Context, host_of
 from ...agents._ranks import rank_of
 from ...errors import Busy, Closed, ConfigurationError
@@ -32,8 +33,6 @@ PARKED_S = 86400.0
 """Seconds after which a parked turn asks again, even if it was not called."""
 LONGEST_NAME = 24
 """A longer name of a tenant or a sender is replaced by its digest, which bounds the size of the record."""
-
-_enclosing: ContextVar[tuple[Permit, ...]] = ContextVar("agentbus_permits", default=())
 
 
 def permit_request(rank: Rank, turn: str, *, is_parked: bool = False) -> PermitRequest:
@@ -81,15 +80,26 @@ class Permit:
         self._is_parkable = False  # whether the turn waits in `TurnWaits.wait`
         if is_elsewhere(self._host.port):
             raise ConfigurationError(f"{self._label} was used in another thread. Call the step in the handler.")
-        if any(each._holder is holder and each._state is TicketState.RUNNING for each in _enclosing.get()):
+        if holder.terms.has_slots:
             self._check_nesting()
 
     def _check_nesting(self) -> None:
-        if self._holder.terms.has_slots:
+        if self._enclosing_permits():
             raise ConfigurationError(
                 f"{self._label} was used inside work that already holds one of its slots, which could wait for "
                 "itself. Use the limit either on the handler or on its steps."
             )
+        _, cause = self._ctx._cause()  # pyright: ignore[reportPrivateUsage]
+        if not isinstance(cause, str) and self._limit_digest in cause.held_limits:
+            raise ConfigurationError(
+                f"{self._label} was used for a request whose caller holds one of its slots, so each could wait for "
+                "the other. Give the caller another limit, or put the limit on the steps that call the service."
+            )
+
+    def _enclosing_permits(self) -> list[Permit]:
+        """Return the running permits of this limit within which the code runs."""
+        permits = (each for each in enclosing_permits.get() if isinstance(each, Permit))
+        return [each for each in permits if each._holder is self._holder and each._state is TicketState.RUNNING]
 
     def __enter__(self) -> Self:
         return self
@@ -105,6 +115,29 @@ class Permit:
     def _state(self) -> TicketState:
         return TicketState.CLOSED if self._ticket is None else self._ticket.state
 
+    @property
+    def _limit_digest(self) -> int:
+        return int.from_bytes(_digest(f"{self._host.name} {self._holder.name}")[:8])
+
+    @property
+    def held_limit(self) -> int:
+        """See `EnclosingPermit`."""
+        return self._limit_digest if self._holder.terms.has_slots and self._state is TicketState.RUNNING else 0
+
+    def keep_until(self, ended: asyncio.Future[Any]) -> None:
+        """See `EnclosingPermit`."""
+        if self._ticket is not None and self._state is TicketState.RUNNING:
+            self._holder.keep_until(self._ticket, ended)
+
+    def note_failure(self, error: BaseException) -> None:
+        """See `EnclosingPermit`."""
+        if not (pause_s := retry_after_of(error).wait_s(self._ctx.clock())):
+            return
+        if is_elsewhere(port := self._host.port):
+            port.bus.loop.call_soon_threadsafe(self._holder.pause, pause_s)
+        else:
+            self._holder.pause(pause_s)
+
     def release(self) -> None:
         """Free the slot, or leave the line."""
         if self._ticket is not None:
@@ -117,6 +150,9 @@ class Permit:
         """Wait for a grant, and return False if it was there already. Raises `Busy` at a request's deadline."""
         self._check_open()
         if self._ticket is None:
+            if not self._holder.terms.has_slots:  # Nesting is allowed, although another release's keeper has slots.
+                for enclosing in self._enclosing_permits():
+                    enclosing.release()
             self._ticket = self._holder.open(permit_request(rank_of(self._ctx), self._turn), self._on_change)
         if self._state is not TicketState.WAITING:
             return False
@@ -157,6 +193,8 @@ class Permit:
                 self._refusal = None
                 raise refusal
         kind = Rejected if self._is_handler else Busy
+        if pause_s := ceil(self._holder.pause_s):
+            raise kind(f"{self._label} is paused for another {pause_s} s, as Retry-After has asked. Try again later.")
         raise kind(f"{self._label} had no room before the deadline. Try again later, or pass a longer timeout_s.")
 
     def _patience_s(self) -> float | None:
@@ -238,14 +276,13 @@ class Permit:
         try:
             async with interrupt:
                 self._interrupt = interrupt
-                with VariableBlock(_enclosing, (*_enclosing.get(), self)):
+                with VariableBlock(enclosing_permits, (*enclosing_permits.get(), self)):
                     return await self._call(function, args)
         except Exception as error:
             if interrupt.expired():
                 text = f"the call was cancelled, because it has lost its slot of {self._label}"
                 raise as_interruption(Busy(f"{text}. Try again if it is safe to run twice.")) from error
-            if pause_s := retry_after_of(error).wait_s(self._ctx.clock()):
-                self._holder.pause(pause_s)
+            self.note_failure(error)
             raise
         finally:
             self._interrupt = None
@@ -253,7 +290,7 @@ class Permit:
     async def _call(self, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         with ExitStack() as stack:
             # A waiting turn frees its slot. A waiting step keeps it, because the step's call is still under way.
-            if self._waits is not None and self._holder.terms.has_slots:
+            if self._waits is not None and self._holder.has_slots:
                 stack.enter_context(self._waits.holding_slot() if self._is_handler else working(self._ctx, pinned=True))
             result: Any = function(*args)
             return await result if isawaitable(result) else result

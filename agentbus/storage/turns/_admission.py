@@ -69,6 +69,12 @@ class BucketUsage:
         return share
 
 
+def held_limits_of(ctx: Context) -> tuple[int, ...]:
+    """Return `Cause.held_limits` of the request of this context."""
+    inbound = ctx._inbound  # pyright: ignore[reportPrivateUsage]
+    return () if inbound is None else inbound.frame.cause(ctx._index).held_limits  # pyright: ignore[reportPrivateUsage]
+
+
 def is_from_turn(ctx: Context) -> bool:
     """Return whether a durable turn has sent the request of this context."""
     inbound = ctx._inbound  # pyright: ignore[reportPrivateUsage]

@@ -183,6 +183,7 @@ def _new_turn(ctx: Context, data: FailedTurnData, request: RetryTurn) -> TurnAsk
     asked.id = f"{ctx.me}:retry:{sha256(data.event.encode()).hexdigest()[:20]}"
     asked.reader_inbox = bus_of(ctx).inbox
     asked.ClearField("caller_inbox")
+    asked.ClearField("held_limits")
     asked.ClearField("request_blob")
     asked.receipt.turn = asked.id
     asked.receipt.wakes_turns = asked.receipt.is_submitted

@@ -15,6 +15,7 @@ from ..._support._failure_classification import classify, is_fatal
 from ..._support._http_errors import http_failure_of
 from ..._support._repeatable_errors import HANDLER_STARTED, never_began
 from ..._support._unknown_outcomes import UNKNOWN_OUTCOME, has_unknown_outcome, is_inconclusive
+from ...agents._enclosing_permits import pause_enclosing_limits
 from ...agents._repetition._decisions import DECISION
 from ...agents._repetition._expiry import first_expiry
 from ...agents._repetition._model import CallRecord
@@ -182,6 +183,8 @@ class StepAttempts:
         self.value = value
         error = value if isinstance(value, Exception) else None
         self._is_over = True
+        if error is not None and not self._errors.is_stored(error, self.scope.path):
+            pause_enclosing_limits(error)
         self._facts.waits.hand_over_after(error)
         self._facts.raise_if_over()
         await self.recorded.finish(error)

@@ -91,7 +91,7 @@ class OneMessage(_message.Message):
     def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payload: _Optional[bytes] = ..., deadline_ms: _Optional[int] = ..., answer: _Optional[int] = ..., signs: bool = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., reply_type: _Optional[str] = ..., first_sequence: _Optional[int] = ..., declaration: _Optional[bytes] = ...) -> None: ...
 
 class Cause(_message.Message):
-    __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "tab", "user", "scoped_ids", "request_id", "resends", "id_optional", "from_turn", "from_stored_work", "is_first", "shares_key", "is_old_work", "decision", "priority", "tenant")
+    __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "tab", "user", "scoped_ids", "request_id", "resends", "id_optional", "from_turn", "from_stored_work", "is_first", "shares_key", "is_old_work", "decision", "priority", "tenant", "held_limits")
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     BUDGET_FIELD_NUMBER: _ClassVar[int]
@@ -115,6 +115,7 @@ class Cause(_message.Message):
     DECISION_FIELD_NUMBER: _ClassVar[int]
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     TENANT_FIELD_NUMBER: _ClassVar[int]
+    HELD_LIMITS_FIELD_NUMBER: _ClassVar[int]
     message: str
     first: str
     budget: str
@@ -138,7 +139,8 @@ class Cause(_message.Message):
     decision: str
     priority: int
     tenant: str
-    def __init__(self, message: _Optional[str] = ..., first: _Optional[str] = ..., budget: _Optional[str] = ..., count: _Optional[int] = ..., owner: _Optional[str] = ..., turn: _Optional[str] = ..., keeper: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., tab: _Optional[str] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ..., request_id: _Optional[bytes] = ..., resends: _Optional[int] = ..., id_optional: bool = ..., from_turn: bool = ..., from_stored_work: bool = ..., is_first: bool = ..., shares_key: bool = ..., is_old_work: bool = ..., decision: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ...) -> None: ...
+    held_limits: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, message: _Optional[str] = ..., first: _Optional[str] = ..., budget: _Optional[str] = ..., count: _Optional[int] = ..., owner: _Optional[str] = ..., turn: _Optional[str] = ..., keeper: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., tab: _Optional[str] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ..., request_id: _Optional[bytes] = ..., resends: _Optional[int] = ..., id_optional: bool = ..., from_turn: bool = ..., from_stored_work: bool = ..., is_first: bool = ..., shares_key: bool = ..., is_old_work: bool = ..., decision: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., held_limits: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class LastPart(_message.Message):
     __slots__ = ("parts",)

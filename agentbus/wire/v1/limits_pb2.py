@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1d\x61gentbus/wire/v1/limits.proto\x12\x10\x61gentbus.wire.v1\"\x85\x04\n\x0bLimitRecord\x12\x0e\n\x06keeper\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x35\n\x07holders\x18\x03 \x03(\x0b\x32$.agentbus.wire.v1.LimitRecord.Holder\x12\x34\n\x06starts\x18\x04 \x01(\x0b\x32$.agentbus.wire.v1.LimitRecord.Starts\x12\x46\n\rtenant_starts\x18\x05 \x03(\x0b\x32/.agentbus.wire.v1.LimitRecord.TenantStartsEntry\x12\x0f\n\x07pause_s\x18\x06 \x01(\x01\x1a(\n\x06Starts\x12\x0e\n\x06\x61ges_s\x18\x01 \x03(\x01\x12\x0e\n\x06\x63ounts\x18\x02 \x03(\r\x1a=\n\x06Permit\x12\x0e\n\x06ticket\x18\x01 \x01(\x04\x12\x0e\n\x06tenant\x18\x02 \x01(\t\x12\x13\n\x0bhas_started\x18\x03 \x01(\x08\x1aN\n\x06Holder\x12\r\n\x05inbox\x18\x01 \x01(\t\x12\x35\n\x07permits\x18\x02 \x03(\x0b\x32$.agentbus.wire.v1.LimitRecord.Permit\x1aY\n\x11TenantStartsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x33\n\x05value\x18\x02 \x01(\x0b\x32$.agentbus.wire.v1.LimitRecord.Starts:\x02\x38\x01\"r\n\rPermitRequest\x12\x0e\n\x06ticket\x18\x01 \x01(\x04\x12\x10\n\x08priority\x18\x02 \x01(\x12\x12\x0e\n\x06tenant\x18\x03 \x01(\t\x12\x0e\n\x06sender\x18\x04 \x01(\t\x12\x0c\n\x04turn\x18\x05 \x01(\x06\x12\x11\n\tis_parked\x18\x06 \x01(\x08\"\xc2\x01\n\x0bLimitReport\x12\r\n\x05limit\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0e\n\x06number\x18\x03 \x01(\x04\x12\x31\n\x08requests\x18\x04 \x03(\x0b\x32\x1f.agentbus.wire.v1.PermitRequest\x12\x0f\n\x07started\x18\x05 \x03(\x04\x12\r\n\x05\x65nded\x18\x06 \x03(\x04\x12\x0f\n\x07is_full\x18\x07 \x01(\x08\x12\x11\n\tunstarted\x18\x08 \x03(\x04\x12\x0f\n\x07pause_s\x18\t \x01(\x01\"\xc0\x01\n\x0bLimitGrants\x12\r\n\x05limit\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0e\n\x06number\x18\x03 \x01(\x04\x12\x10\n\x08previous\x18\x04 \x01(\x04\x12\x14\n\x0c\x61\x63knowledged\x18\x05 \x01(\x04\x12\x0f\n\x07granted\x18\x06 \x03(\x04\x12\x0c\n\x04next\x18\x07 \x03(\x04\x12\x0c\n\x04lost\x18\x08 \x03(\x04\x12\x19\n\x11needs_full_report\x18\t \x01(\x08\x12\x14\n\x0chas_resigned\x18\n \x01(\x08\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1d\x61gentbus/wire/v1/limits.proto\x12\x10\x61gentbus.wire.v1\"\x9b\x04\n\x0bLimitRecord\x12\x0e\n\x06keeper\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x35\n\x07holders\x18\x03 \x03(\x0b\x32$.agentbus.wire.v1.LimitRecord.Holder\x12\x34\n\x06starts\x18\x04 \x01(\x0b\x32$.agentbus.wire.v1.LimitRecord.Starts\x12\x46\n\rtenant_starts\x18\x05 \x03(\x0b\x32/.agentbus.wire.v1.LimitRecord.TenantStartsEntry\x12\x0f\n\x07pause_s\x18\x06 \x01(\x01\x12\x14\n\x0cis_pause_cut\x18\x07 \x01(\x08\x1a(\n\x06Starts\x12\x0e\n\x06\x61ges_s\x18\x01 \x03(\x01\x12\x0e\n\x06\x63ounts\x18\x02 \x03(\r\x1a=\n\x06Permit\x12\x0e\n\x06ticket\x18\x01 \x01(\x04\x12\x0e\n\x06tenant\x18\x02 \x01(\t\x12\x13\n\x0bhas_started\x18\x03 \x01(\x08\x1aN\n\x06Holder\x12\r\n\x05inbox\x18\x01 \x01(\t\x12\x35\n\x07permits\x18\x02 \x03(\x0b\x32$.agentbus.wire.v1.LimitRecord.Permit\x1aY\n\x11TenantStartsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x33\n\x05value\x18\x02 \x01(\x0b\x32$.agentbus.wire.v1.LimitRecord.Starts:\x02\x38\x01\"r\n\rPermitRequest\x12\x0e\n\x06ticket\x18\x01 \x01(\x04\x12\x10\n\x08priority\x18\x02 \x01(\x12\x12\x0e\n\x06tenant\x18\x03 \x01(\t\x12\x0e\n\x06sender\x18\x04 \x01(\t\x12\x0c\n\x04turn\x18\x05 \x01(\x06\x12\x11\n\tis_parked\x18\x06 \x01(\x08\"\xd8\x01\n\x0bLimitReport\x12\r\n\x05limit\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0e\n\x06number\x18\x03 \x01(\x04\x12\x31\n\x08requests\x18\x04 \x03(\x0b\x32\x1f.agentbus.wire.v1.PermitRequest\x12\x0f\n\x07started\x18\x05 \x03(\x04\x12\r\n\x05\x65nded\x18\x06 \x03(\x04\x12\x0f\n\x07is_full\x18\x07 \x01(\x08\x12\x11\n\tunstarted\x18\x08 \x03(\x04\x12\x0f\n\x07pause_s\x18\t \x01(\x01\x12\x14\n\x0cis_pause_cut\x18\n \x01(\x08\"\xe4\x01\n\x0bLimitGrants\x12\r\n\x05limit\x18\x01 \x01(\t\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0e\n\x06number\x18\x03 \x01(\x04\x12\x10\n\x08previous\x18\x04 \x01(\x04\x12\x14\n\x0c\x61\x63knowledged\x18\x05 \x01(\x04\x12\x0f\n\x07granted\x18\x06 \x03(\x04\x12\x0c\n\x04next\x18\x07 \x03(\x04\x12\x0c\n\x04lost\x18\x08 \x03(\x04\x12\x19\n\x11needs_full_report\x18\t \x01(\x08\x12\x14\n\x0chas_resigned\x18\n \x01(\x08\x12\x11\n\thas_slots\x18\x0b \x01(\x08\x12\x0f\n\x07pause_s\x18\x0c \x01(\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,19 +34,19 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LIMITRECORD_TENANTSTARTSENTRY']._loaded_options = None
   _globals['_LIMITRECORD_TENANTSTARTSENTRY']._serialized_options = b'8\001'
   _globals['_LIMITRECORD']._serialized_start=52
-  _globals['_LIMITRECORD']._serialized_end=569
-  _globals['_LIMITRECORD_STARTS']._serialized_start=295
-  _globals['_LIMITRECORD_STARTS']._serialized_end=335
-  _globals['_LIMITRECORD_PERMIT']._serialized_start=337
-  _globals['_LIMITRECORD_PERMIT']._serialized_end=398
-  _globals['_LIMITRECORD_HOLDER']._serialized_start=400
-  _globals['_LIMITRECORD_HOLDER']._serialized_end=478
-  _globals['_LIMITRECORD_TENANTSTARTSENTRY']._serialized_start=480
-  _globals['_LIMITRECORD_TENANTSTARTSENTRY']._serialized_end=569
-  _globals['_PERMITREQUEST']._serialized_start=571
-  _globals['_PERMITREQUEST']._serialized_end=685
-  _globals['_LIMITREPORT']._serialized_start=688
-  _globals['_LIMITREPORT']._serialized_end=882
-  _globals['_LIMITGRANTS']._serialized_start=885
-  _globals['_LIMITGRANTS']._serialized_end=1077
+  _globals['_LIMITRECORD']._serialized_end=591
+  _globals['_LIMITRECORD_STARTS']._serialized_start=317
+  _globals['_LIMITRECORD_STARTS']._serialized_end=357
+  _globals['_LIMITRECORD_PERMIT']._serialized_start=359
+  _globals['_LIMITRECORD_PERMIT']._serialized_end=420
+  _globals['_LIMITRECORD_HOLDER']._serialized_start=422
+  _globals['_LIMITRECORD_HOLDER']._serialized_end=500
+  _globals['_LIMITRECORD_TENANTSTARTSENTRY']._serialized_start=502
+  _globals['_LIMITRECORD_TENANTSTARTSENTRY']._serialized_end=591
+  _globals['_PERMITREQUEST']._serialized_start=593
+  _globals['_PERMITREQUEST']._serialized_end=707
+  _globals['_LIMITREPORT']._serialized_start=710
+  _globals['_LIMITREPORT']._serialized_end=926
+  _globals['_LIMITGRANTS']._serialized_start=929
+  _globals['_LIMITGRANTS']._serialized_end=1157
 # @@protoc_insertion_point(module_scope)

@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class LimitRecord(_message.Message):
-    __slots__ = ("keeper", "term", "holders", "starts", "tenant_starts", "pause_s")
+    __slots__ = ("keeper", "term", "holders", "starts", "tenant_starts", "pause_s", "is_pause_cut")
     class Starts(_message.Message):
         __slots__ = ("ages_s", "counts")
         AGES_S_FIELD_NUMBER: _ClassVar[int]
@@ -43,13 +43,15 @@ class LimitRecord(_message.Message):
     STARTS_FIELD_NUMBER: _ClassVar[int]
     TENANT_STARTS_FIELD_NUMBER: _ClassVar[int]
     PAUSE_S_FIELD_NUMBER: _ClassVar[int]
+    IS_PAUSE_CUT_FIELD_NUMBER: _ClassVar[int]
     keeper: str
     term: int
     holders: _containers.RepeatedCompositeFieldContainer[LimitRecord.Holder]
     starts: LimitRecord.Starts
     tenant_starts: _containers.MessageMap[str, LimitRecord.Starts]
     pause_s: float
-    def __init__(self, keeper: _Optional[str] = ..., term: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[LimitRecord.Holder, _Mapping]]] = ..., starts: _Optional[_Union[LimitRecord.Starts, _Mapping]] = ..., tenant_starts: _Optional[_Mapping[str, LimitRecord.Starts]] = ..., pause_s: _Optional[float] = ...) -> None: ...
+    is_pause_cut: bool
+    def __init__(self, keeper: _Optional[str] = ..., term: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[LimitRecord.Holder, _Mapping]]] = ..., starts: _Optional[_Union[LimitRecord.Starts, _Mapping]] = ..., tenant_starts: _Optional[_Mapping[str, LimitRecord.Starts]] = ..., pause_s: _Optional[float] = ..., is_pause_cut: bool = ...) -> None: ...
 
 class PermitRequest(_message.Message):
     __slots__ = ("ticket", "priority", "tenant", "sender", "turn", "is_parked")
@@ -68,7 +70,7 @@ class PermitRequest(_message.Message):
     def __init__(self, ticket: _Optional[int] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., sender: _Optional[str] = ..., turn: _Optional[int] = ..., is_parked: bool = ...) -> None: ...
 
 class LimitReport(_message.Message):
-    __slots__ = ("limit", "term", "number", "requests", "started", "ended", "is_full", "unstarted", "pause_s")
+    __slots__ = ("limit", "term", "number", "requests", "started", "ended", "is_full", "unstarted", "pause_s", "is_pause_cut")
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -78,6 +80,7 @@ class LimitReport(_message.Message):
     IS_FULL_FIELD_NUMBER: _ClassVar[int]
     UNSTARTED_FIELD_NUMBER: _ClassVar[int]
     PAUSE_S_FIELD_NUMBER: _ClassVar[int]
+    IS_PAUSE_CUT_FIELD_NUMBER: _ClassVar[int]
     limit: str
     term: int
     number: int
@@ -87,10 +90,11 @@ class LimitReport(_message.Message):
     is_full: bool
     unstarted: _containers.RepeatedScalarFieldContainer[int]
     pause_s: float
-    def __init__(self, limit: _Optional[str] = ..., term: _Optional[int] = ..., number: _Optional[int] = ..., requests: _Optional[_Iterable[_Union[PermitRequest, _Mapping]]] = ..., started: _Optional[_Iterable[int]] = ..., ended: _Optional[_Iterable[int]] = ..., is_full: bool = ..., unstarted: _Optional[_Iterable[int]] = ..., pause_s: _Optional[float] = ...) -> None: ...
+    is_pause_cut: bool
+    def __init__(self, limit: _Optional[str] = ..., term: _Optional[int] = ..., number: _Optional[int] = ..., requests: _Optional[_Iterable[_Union[PermitRequest, _Mapping]]] = ..., started: _Optional[_Iterable[int]] = ..., ended: _Optional[_Iterable[int]] = ..., is_full: bool = ..., unstarted: _Optional[_Iterable[int]] = ..., pause_s: _Optional[float] = ..., is_pause_cut: bool = ...) -> None: ...
 
 class LimitGrants(_message.Message):
-    __slots__ = ("limit", "term", "number", "previous", "acknowledged", "granted", "next", "lost", "needs_full_report", "has_resigned")
+    __slots__ = ("limit", "term", "number", "previous", "acknowledged", "granted", "next", "lost", "needs_full_report", "has_resigned", "has_slots", "pause_s")
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -101,6 +105,8 @@ class LimitGrants(_message.Message):
     LOST_FIELD_NUMBER: _ClassVar[int]
     NEEDS_FULL_REPORT_FIELD_NUMBER: _ClassVar[int]
     HAS_RESIGNED_FIELD_NUMBER: _ClassVar[int]
+    HAS_SLOTS_FIELD_NUMBER: _ClassVar[int]
+    PAUSE_S_FIELD_NUMBER: _ClassVar[int]
     limit: str
     term: int
     number: int
@@ -111,4 +117,6 @@ class LimitGrants(_message.Message):
     lost: _containers.RepeatedScalarFieldContainer[int]
     needs_full_report: bool
     has_resigned: bool
-    def __init__(self, limit: _Optional[str] = ..., term: _Optional[int] = ..., number: _Optional[int] = ..., previous: _Optional[int] = ..., acknowledged: _Optional[int] = ..., granted: _Optional[_Iterable[int]] = ..., next: _Optional[_Iterable[int]] = ..., lost: _Optional[_Iterable[int]] = ..., needs_full_report: bool = ..., has_resigned: bool = ...) -> None: ...
+    has_slots: bool
+    pause_s: float
+    def __init__(self, limit: _Optional[str] = ..., term: _Optional[int] = ..., number: _Optional[int] = ..., previous: _Optional[int] = ..., acknowledged: _Optional[int] = ..., granted: _Optional[_Iterable[int]] = ..., next: _Optional[_Iterable[int]] = ..., lost: _Optional[_Iterable[int]] = ..., needs_full_report: bool = ..., has_resigned: bool = ..., has_slots: bool = ..., pause_s: _Optional[float] = ...) -> None: ...

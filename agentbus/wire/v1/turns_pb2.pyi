@@ -9,7 +9,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class TurnAsked(_message.Message):
-    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob", "confirms_errors", "inherited", "key_origin", "first_stored_s", "receipt", "reader_inbox", "caller_inbox", "from_turn", "declaration", "submission", "expires", "wakes")
+    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob", "confirms_errors", "inherited", "key_origin", "first_stored_s", "receipt", "reader_inbox", "caller_inbox", "from_turn", "held_limits", "declaration", "submission", "expires", "wakes")
     class Submission(_message.Message):
         __slots__ = ("id", "type")
         ID_FIELD_NUMBER: _ClassVar[int]
@@ -33,6 +33,7 @@ class TurnAsked(_message.Message):
     READER_INBOX_FIELD_NUMBER: _ClassVar[int]
     CALLER_INBOX_FIELD_NUMBER: _ClassVar[int]
     FROM_TURN_FIELD_NUMBER: _ClassVar[int]
+    HELD_LIMITS_FIELD_NUMBER: _ClassVar[int]
     DECLARATION_FIELD_NUMBER: _ClassVar[int]
     SUBMISSION_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_FIELD_NUMBER: _ClassVar[int]
@@ -53,11 +54,12 @@ class TurnAsked(_message.Message):
     reader_inbox: str
     caller_inbox: str
     from_turn: bool
+    held_limits: _containers.RepeatedScalarFieldContainer[int]
     declaration: bytes
     submission: TurnAsked.Submission
     expires: bool
     wakes: str
-    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., confirms_errors: bool = ..., inherited: _Optional[bytes] = ..., key_origin: _Optional[str] = ..., first_stored_s: _Optional[float] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ..., reader_inbox: _Optional[str] = ..., caller_inbox: _Optional[str] = ..., from_turn: bool = ..., declaration: _Optional[bytes] = ..., submission: _Optional[_Union[TurnAsked.Submission, _Mapping]] = ..., expires: bool = ..., wakes: _Optional[str] = ...) -> None: ...
+    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., confirms_errors: bool = ..., inherited: _Optional[bytes] = ..., key_origin: _Optional[str] = ..., first_stored_s: _Optional[float] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ..., reader_inbox: _Optional[str] = ..., caller_inbox: _Optional[str] = ..., from_turn: bool = ..., held_limits: _Optional[_Iterable[int]] = ..., declaration: _Optional[bytes] = ..., submission: _Optional[_Union[TurnAsked.Submission, _Mapping]] = ..., expires: bool = ..., wakes: _Optional[str] = ...) -> None: ...
 
 class TurnSubmitted(_message.Message):
     __slots__ = ("id",)

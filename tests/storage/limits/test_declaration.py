@@ -8,9 +8,9 @@ from functools import partial
 
 import pytest
 
-from agentbus import Agent, HandlerFailed, rpc
+from agentbus import Agent, HandlerFailed, on, rpc
 from agentbus.errors import Closed, ConfigurationError, DefinitionError
-from agentbus.middleware import limit
+from agentbus.middleware import limit, retry, trace
 from tests.entities.journal import simulated
 
 from .fleet import Lookup, Service, ask, handlers, start, turns
@@ -24,6 +24,10 @@ from .fleet import Lookup, Service, ask, handlers, start, turns
         ({"rate": "10"}, "rate='10' is invalid"),
         ({"tenant_rate": float("nan")}, "tenant_rate=nan is invalid"),
         ({"rate": 1, "period_s": None}, "period_s=None is invalid"),
+        ({"rate": True}, "rate=True is invalid"),
+        ({"tenant_rate": 1, "period_s": True}, "period_s=True is invalid"),
+        ({"running": 2, "period_s": 60}, "period of a rate, but there is none"),
+        ({"tenant_running": 2, "period_s": 60}, "period of a rate, but there is none"),
         ({"running": 2.0}, "running=2.0 is invalid"),
         ({"tenant_running": True}, "tenant_running=True is invalid"),
         ({"rate": 10, "burst": 20}, "write limit(20, period_s=2)"),
@@ -32,6 +36,30 @@ from .fleet import Lookup, Service, ask, handlers, start, turns
 def test_invalid_arguments_are_refused(arguments, text):
     with pytest.raises(ConfigurationError, match=re.escape(text)):
         limit(**arguments)
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"middleware": (limit,)}, "write limit(...)"),
+        ({"middleware": (trace(), retry)}, "write retry(...)"),
+        ({"priority": lambda: 1}, "priority= is called with the message, but the function takes ()"),
+        ({"tenant": lambda self, lookup: ""}, "the function takes (self, lookup)"),
+        ({"key": lambda: 1, "durable": False}, "key= is called with the message"),
+    ],
+)
+def test_invalid_options_of_a_method_are_refused(options, text):
+    async def method(self, lookup, ctx):
+        return lookup
+
+    with pytest.raises(DefinitionError, match=re.escape(text)):
+        rpc(Lookup, Lookup, **{"durable": True} | options)(method)
+
+
+@pytest.mark.parametrize("option", ["priority", "tenant"])
+def test_an_event_handler_is_told_where_a_rank_belongs(option):
+    with pytest.raises(DefinitionError, match=re.escape(f"Pass {option}= to @rpc(..., durable=True)")):
+        on(Lookup, durable="lookups", **{option: option})
 
 
 @pytest.mark.parametrize("place", ["method", "node", "other middleware"])

@@ -79,7 +79,7 @@ async def test_the_metrics_and_the_dashboard_show_what_waits(tmp_path):
         ):
             for name in "abc":
                 await node.submit(kind.ask, Lookup(), to="api", id=name)
-            rows = [{"name": "api", "waiting": 2, "running": 0, "started": 1}]
+            rows = [{"name": "api", "waiting": 2, "running": 0, "started": 1, "paused": 0}]
             await until(lambda: len(node.cells["api"].limits.parked._turns) == 2)
             await view(page, "agent?name=api", lambda found: found["limits"] == rows)
             samples = await scrape(monitor)

@@ -73,7 +73,7 @@ function agent(facts, parameters) {
       row.name, number(row.waiting), row.retrying == null ? "–" : number(row.retrying),
     ]),
     listed("Limits", ["Limit", "#Waiting", "#Holding a slot", "#Started"], facts.limits, (row) => [
-      row.name, number(row.waiting), number(row.running), number(row.started),
+      row.paused ? `${row.name} (paused)` : row.name, number(row.waiting), number(row.running), number(row.started),
     ]),
     listed("Tools", ["Tool", "#Calls", "#Failed", "#Mean time"], facts.tools, (row) => [
       row.name, number(row.calls), number(row.failures), latency(row.calls ? row.busy_s / row.calls : null),
