@@ -29,7 +29,7 @@ def entry(**fields):
 
 EVERY_FIELD = entry(
     **{
-        field.name: {str: f"ö%{field.name}", bytes: b"%d\xff", int: 7, bool: True}[type(field.default_value)]
+        field.name: {str: f"ö%{field.name}", bytes: b"%d\xff", int: 7, bool: True, list: [7]}[type(field.default_value)]
         for field in Cause.DESCRIPTOR.fields
         if field.name != "count"
     }

@@ -72,7 +72,7 @@ class _ParkedPlace:
     tickets: dict[tuple[KnownHolder, int], None] = field(default_factory=dict[tuple[KnownHolder, int], None])
 
 
-class _Reservation(NamedTuple):
+class _TurnReservation(NamedTuple):
     until_s: float
     tenant: str
     waker: KnownHolder
@@ -94,7 +94,7 @@ class KeeperMachine:
         self._line: Line[_KnownTicket | _ParkedPlace] = Line()
         self._front: Line[_KnownTicket | _ParkedPlace] = Line()  # the turns that were called
         self._parked: dict[int, _ParkedPlace] = {}  # by turn
-        self._reserved: dict[int, _Reservation] = {}  # by turn, with the earliest first
+        self._reserved: dict[int, _TurnReservation] = {}  # by turn, with the earliest first
         self._called: dict[int, None] = {}  # the turns that go first, with the oldest first
         self._reply_count = 0
         self._entry_count = 0  # of the last record
@@ -236,7 +236,7 @@ class KeeperMachine:
             self._accounts.note_call(now)
         else:
             holder, number = max(item.tickets, key=lambda ticket: ticket[0].heard_s)
-            self._reserved[item.turn] = _Reservation(now + RESERVED_S, item.rank.tenant, holder)
+            self._reserved[item.turn] = _TurnReservation(now + RESERVED_S, item.rank.tenant, holder)
             self._called[item.turn] = None
             if len(self._called) > REMEMBERED_CALLS:
                 del self._called[next(iter(self._called))]

@@ -120,25 +120,20 @@ async def test_a_durable_relay_passes_on_the_slots_of_its_caller(sim):
 
 
 @simulated
-async def test_a_job_cannot_wait_for_a_slot_of_its_buyer(sim):
-    class Api(Agent):
-        api = limit(running=1)
+async def test_a_job_passes_on_the_slots_of_its_buyer(sim):
+    class Bidder(Agent):
+        @cooperative(Detail, Detail)
+        async def relay(self, detail, ctx):
+            return await ctx.request(detail, Detail, to="api")
 
-        @rpc(Lookup, Lookup, middleware=(api,))
-        async def ask(self, lookup, ctx):
-            await ctx.delegate(Detail(), Detail, deadline_s=10)
-            return lookup
-
-        @cooperative(Detail, Detail, middleware=(api,))
-        async def child(self, detail, ctx):
-            return detail
-
-        @child.cost
+        @relay.cost
         def cost(self, detail):
             return 1.0
 
+    web = await start(sim, family(lambda _, ctx: ctx.delegate(Detail(), Detail, deadline_s=10), is_durable=False), "a")
+    await sim.node("b", agents={"bidder": Bidder()})
     with pytest.raises(AgentBusError, match="caller holds one of its slots"):
-        await ask(await start(sim, Api, "ab"))
+        await ask(web)
 
 
 @simulated
