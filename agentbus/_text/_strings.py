@@ -28,3 +28,12 @@ def plural(count: int, noun: str) -> str:
 def in_kebab_case(name: str) -> str:
     """Converts ``HTTPProbe`` or ``http_probe`` to ``http-probe``."""
     return _WORD.sub("-", name).replace("_", "-").strip("-").lower()
+
+
+def join_sentences(*sentences: str | None) -> str:
+    """Join the sentences that are not empty. An error's message may lack its full stop, which is then added."""
+    text = ""
+    for sentence in filter(None, sentences):
+        separator = "" if not text else " " if text.endswith((".", "!", "?")) else ". "
+        text += separator + sentence
+    return text

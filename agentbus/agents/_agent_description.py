@@ -14,6 +14,7 @@ from ..declared._type_description_replies import DescribedAgent, TypeDescription
 from ..errors import SchemaMismatch
 from ..messaging._encoding._serialization import full_name
 from ._agent import Agent
+from ._behavior_specs import is_cron_request
 from ._instance_behaviors import definition_of
 
 _ASK = "agentbus.wire.v1.Ask"
@@ -81,17 +82,18 @@ def write_description(agent: Agent) -> DescribedAgent:
     """Describes an agent for the reply to `DescribeTypes`."""
     described = DescribedAgent(doc=agent.description, version=agent.version)
     for spec in definition_of(agent).behaviors.rpc:
+        request = full_name(spec.type)
         described.behaviors.add(
             name=spec.name,
             doc=inspect.cleandoc(inspect.getattr_static(definition_of(agent), spec.name).__doc__ or ""),
-            request=full_name(spec.type),
+            request=request,
             reply=full_name(spec.reply),
             parts=spec.parts and not spec.single_reply,
             joins=spec.join is not None and not spec.single_reply,
             durable=spec.durable,
             approval=spec.approval,
-            inner=spec.name.startswith("_") or full_name(spec.type) in _TOOL_REQUESTS,
-            history=_reads_history(agent) if full_name(spec.type) == _ASK else False,
+            inner=spec.name.startswith("_") or request in _TOOL_REQUESTS or is_cron_request(request),
+            history=_reads_history(agent) if request == _ASK else False,
             honors_ids=spec.honors_ids,
             signals=map(full_name, spec.signals),
         )

@@ -43,9 +43,15 @@ that has the method gets each of these behaviors once.
 NEEDS = "__agentbus_needs__"
 """The attribute through which a decorator from another package names the approval that a method requires."""
 FAILED_HANDLERS = "__agentbus_failed_handlers__"
-"""The attribute of an `@on_final_failure` hook that holds the names of its handlers."""
+"""The attribute of an `@on_final_failure` hook that holds its handlers, as names or as `UnnamedHandler`."""
 METER = "__agentbus_meter__"
 """The attribute through which `@priced` passes its `Meter` to the `@rpc` above it."""
+
+
+class UnnamedHandler:
+    """A handler that is assigned in a class body instead of decorated, so it gets its name with the finished class."""
+
+    name = ""
 
 
 class Rpc[Q: Message, R: Message]:
@@ -198,7 +204,8 @@ def failure_hook_of(cls: type, handler: str) -> str:
 
 
 def _failed_handlers(member: object) -> tuple[str, ...]:
-    return getattr(member, FAILED_HANDLERS, ()) if inspect.isfunction(member) else ()
+    handlers = getattr(member, FAILED_HANDLERS, ()) if inspect.isfunction(member) else ()
+    return tuple(each.name if isinstance(each, UnnamedHandler) else each for each in handlers)
 
 
 def _check_failure_hooks(cls: type, members: list[Any], specs: list[AnySpec]) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from ..errors import DefinitionError
-from ._behavior_collection import FAILED_HANDLERS, MARK, Rpc
+from ._behavior_collection import FAILED_HANDLERS, MARK, Rpc, UnnamedHandler
 from ._behavior_specs import Endpoint
 from ._decorator_validation import check_method, usage_example
 
@@ -45,18 +45,18 @@ def on_final_failure[F: Callable[..., Any]](handler: object) -> Callable[[F], F]
 
     The hook runs at least once, with a stable `Context.idempotency_key`, before the work is listed as a dead letter or
     as a failed turn. In an entity or a checkpointed agent, the hook of an event or a reminder can change the state.
-    Cancelling a turn does not call the hook.
+    The hook is not called for a cancelled turn, or for work that agentbus has stopped for an operator's decision.
 
     If the hook has had an effect, a plain retry of the work is refused. See docs/guides/final-failures.md.
 
     Args:
-        handler: A durable `rpc`, a durable `on`, a `cron`, or an entity's event handler or reminder. It must be a
-            method of the same class or of a base class.
+        handler: A durable `rpc`, a durable `on`, a `cron`, a `stored_job`, or an entity's event handler or reminder.
+            It must be a method of the same class or of a base class.
 
     Raises:
         DefinitionError: The handler does not handle stored work, or already has a hook.
     """
-    name = _name_of(handler)
+    name = handler if isinstance(handler, UnnamedHandler) else _name_of(handler)
 
     def mark(function: F) -> F:
         check_method(function, "on_final_failure", 2, "async def name(self, failed, ctx) -> None")

@@ -16,6 +16,7 @@ from agentbus._inspection._turns import TurnFinder
 from agentbus._support._subjects import check_name
 from agentbus._text._strings import abbreviated_list
 from agentbus.agents._agent_description import BehaviorDescription
+from agentbus.agents._behavior_specs import is_cron_request
 from agentbus.errors import DeadlineExceeded, NoResponders, Refused
 from agentbus.messaging._encoding._idempotency import chosen_request_id
 from agentbus.messaging._encoding._serialization import full_name
@@ -102,12 +103,13 @@ class _Method:
         except NoResponders:
             raise NoResponders(f"agent {agent!r} is not running, so its types are unknown. Start it first.") from None
         durable = {each.name: each for each in description.behaviors if each.durable}
-        if method not in durable:
+        scheduled = {each.name: each for each in description.inner if is_cron_request(full_name(each.request))}
+        if (behavior := (durable | scheduled).get(method)) is None:
             names = ", ".join(durable) or "none"
             raise UsageError(f"agent {agent!r} has no durable method {method!r}. Its durable methods are: {names}.")
         known = KnownTypes()
         known.add_set(description.files.SerializeToString(), f"the description of {agent}")
-        return cls(durable[method], known)
+        return cls(behavior, known)
 
     def signal_type(self, name: str) -> str:
         types = [full_name(each) for each in self.behavior.signals]

@@ -72,6 +72,10 @@ async def run_key_hooks(
         hooks.has_changed_state = transaction.has_changed(before)
         succeeded.append(transaction)
 
-    outcome = await hooks.run(error, attempt)
+    transactions.in_hook.add(lane)
+    try:
+        outcome = await hooks.run(error, attempt)
+    finally:
+        transactions.in_hook.discard(lane)
     assert isinstance(outcome, HookOutcome)
     return outcome, next(iter(succeeded), None)

@@ -44,6 +44,11 @@ class WorkSkipper:
         if partition is None or not partition.active:
             raise _interrupted(key)
         lane = partition.lanes.get(key)
+        if lane in self._transactions.in_hook:
+            raise Refused(
+                f"the work of key {key!r} was not skipped, because its @on_final_failure hook is running. Wait for the "
+                "hook to end, or deploy a release that fixes or removes the hook."
+            )
         if lane is None or not self._is_blocked(lane):
             raise _not_blocked(key)
         if lane in self._skipping:

@@ -45,7 +45,7 @@ _ENTRY = _object(
     "kind",
 )
 _TIMELINE = _object(
-    dict.fromkeys(("agent", "method", "id", "status", "error"), _STRING)
+    dict.fromkeys(("agent", "method", "id", "status", "activity", "error"), _STRING)
     | {"entries": {"type": "array", "items": _ENTRY}, "gaps": {"type": "array", "items": _STRING}},
     "id",
     "status",

@@ -14,8 +14,10 @@ from .. import _upward as upward
 from .._concurrency._platform import raise_open_file_limit
 from .._concurrency._tasks import background, cancel, spawn
 from ..agents._agent import Agent
+from ..agents._behavior_specs import is_cron_request
 from ..collector import short_pauses
 from ..errors import AgentStopped, ConfigurationError, NotConnected, ServerFailed, StorageFailed
+from ..messaging._encoding._serialization import full_name
 from ..observability._log_setup import configure as configure_logs
 from ..observability._loggers import get_logger
 from ._environment_credentials import join_setting, uses_environment
@@ -131,6 +133,7 @@ def _log_agents(node: Node, options: str) -> None:
         options += " --identity FILE"
     for name, runner in node.cells.items():
         rpcs = [spec for spec in runner.behaviors.rpc if not spec.name.startswith("_")]
+        rpcs = [spec for spec in rpcs if not is_cron_request(full_name(spec.type))]
         if rpcs and not runner.agent.__agentbus_service__:
             command = node.subjects.command(f"call {name} {rpcs[0].name} JSON")
             node.log.info("agent ready", agent=name, call=command + options)

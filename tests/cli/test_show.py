@@ -32,8 +32,8 @@ async def failure(where, *words):
     return ended.err
 
 
-async def has_status(turn, status):
-    return (await turn.timeline()).status == status
+async def is_parked(turn):
+    return (await turn.timeline()).activity == "parked"
 
 
 async def test_operator_submits_signals_and_reads_a_turn_and_an_observer_sees_nothing(world, tmp_path):  # noqa: F811
@@ -46,7 +46,7 @@ async def test_operator_submits_signals_and_reads_a_turn_and_an_observer_sees_no
         async with world.node("office", agents, names=tuple(agents)) as node:
             submit = ("turn", "submit", "documents", "process", '{"text": "letter"}', "--id", "D3")
             assert await run(*submit) == {"id": "D3", "outcome": "submitted"}
-            await poll_until(partial(has_status, node.turn(Documents.process, to="documents", id="D3"), "waiting"))
+            await poll_until(partial(is_parked, node.turn(Documents.process, to="documents", id="D3")))
             assert await run("turn", "state", "D3") == {"id": "D3", "status": "running", "parts": []}
             assert "and continues" in await fail("turn", "result", "D3", "--timeout", "50ms")
             assert "Its signals are: documents.Decision" in await fail("turn", "signal", "D3", "Document")
@@ -83,7 +83,7 @@ async def test_one_id_of_several_things_is_an_error_that_names_them(server, real
         await poll_until(is_paid)
         await node.submit(Documents.process, Document(), to="documents", id="o-1")
         assert "of documents.process, a key of orders" in await fail("show", "o-1")
-        assert (await run("show", "o-1", "--only", "turn"))["status"] == "queued"
+        assert (await run("show", "o-1", "--only", "turn"))["status"] == "waiting"
         key = await run("show", "o-1", "--agent", "orders")
         assert [(each["kind"], each["value"]) for each in key["entries"]] == [
             ("event", {"order": "o-1", "cents": "5"}),
@@ -102,11 +102,11 @@ async def test_operator_signals_the_turn_of_one_user_only_by_an_unambiguous_id(s
             user = OwnerSpeaker(node, User("web", name))
             await submit_request(user, "documents", "process", Document(), "7")
             turns.append(user.turn(Documents.process, to="documents", id="7"))
-            await poll_until(partial(has_status, turns[-1], "waiting"))
+            await poll_until(partial(is_parked, turns[-1]))
         assert "matches several turns" in await failure(where, "turn", "signal", "7", "Decision")
         await output(where, "turn", "signal", (await turns[1].timeline()).id, "Decision", '{"label": "b"}')
         assert await turns[1].result() == Decision(label="b")
-        assert await has_status(turns[0], "waiting")
+        assert await is_parked(turns[0])
 
 
 async def test_doctor_lists_dead_letters_beside_failed_turns(server, realm):

@@ -8,11 +8,13 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from agentbus import Agent, Message, Refused, cron, every, on, on_final_failure
+from agentbus import Agent, Message, Refused, cron, every, on, on_final_failure, rpc
 from agentbus.entities import Entity
 from agentbus.entities._cron._model import CronRecord, run_id
 from agentbus.errors import DefinitionError
 from agentbus.storage import CheckpointedAgent
+from agentbus.storage.turns import TurnNotFound
+from agentbus.storage.turns._submitting import submit_request
 from agentbus.testing import Simulation, explore
 
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -245,7 +247,7 @@ def test_cron_run_that_fails_calls_its_hook_and_leaves_the_schedule_running():
 
         @on_final_failure(report)
         async def gave_up(self, failed, ctx):
-            failures.append((failed.id, failed.message.due_s))
+            failures.append((failed.id, ctx.due_s))
 
     async def scenario(sim):
         _, start_s = await aligned(sim)
@@ -339,3 +341,40 @@ print([name for name in sys.modules if name.startswith("agentbus") and any(
     word in name for word in ("_cron", "_failure_hook", "_event_hook", "_final_failure"))])
 """
     assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout == "[]\n"
+
+
+@pytest.mark.parametrize("signed", [False, True])
+@pytest.mark.parametrize("form", ["submit", "request", "other type", "unchecked"])
+def test_cron_run_cannot_be_blocked_by_a_request_with_its_id(form, signed):
+    class Manual(Agent):
+        @rpc(Nothing, Nothing, durable=True)
+        async def report(self, nothing, ctx): ...
+
+    async def scenario(sim):
+        client, start_s = await aligned(sim)
+        runs = []
+        method = type(agent := reports(runs)).report
+        due, chosen = method.request(due_s=start_s + 60, occurrences=1), run_id(start_s + 60)
+        await sim.node("host", agents=[agent])
+        if form == "other type":
+            await client.submit(Manual.report, Nothing(), to="reports", id=chosen)
+        elif form == "unchecked":  # The sender makes no check of its own.
+            await submit_request(client, "reports", "report", due, chosen, is_due=True)
+        else:
+            with pytest.raises(Refused, match="only its schedule"):
+                await getattr(client, form)(method, due, to="reports", id=chosen)
+        await sim.sleep(1)
+        with pytest.raises(TurnNotFound):
+            await client.turn(method, to="reports", id=chosen).state()
+        await sim.sleep(125)
+        assert runs == [(start_s + 60, 1), (start_s + 120, 1)]
+
+    Simulation(signed=signed).run(scenario)
+
+
+def test_cron_method_is_not_described_as_a_public_method():
+    async def scenario(sim):
+        node = await sim.node("host", agents=[reports([])])
+        assert (await node.describe("reports")).behaviors == ()
+
+    Simulation().run(scenario)

@@ -58,7 +58,7 @@ async def check_separation(http, node, anna, bert):
 
     async def are_waiting():
         timeline = (await http.get(f"{TURNS}/7/timeline", headers=anna)).json()
-        return timeline["status"] == (await own.timeline()).status == "waiting"
+        return timeline.get("activity") == (await own.timeline()).activity == "parked"
 
     await poll_until(are_waiting)
     assert await statuses(http, "7", anna) == [200, 202, 200, 202]

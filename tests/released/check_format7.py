@@ -111,7 +111,7 @@ class Upgrade:
         for name in ("turn-sleeping", "turn-parked"):
             assert clerk.woken_s[name] >= self.stored.due_s[name]
         [tomorrow] = await self.records_of("turn show turn-tomorrow")
-        assert (tomorrow["state"], tomorrow["wakes"]) == ("waiting", self.stored.tomorrow["wakes"])
+        assert (tomorrow["activity"], tomorrow["wakes"]) == ("parked", self.stored.tomorrow["wakes"])
         assert "turn-tomorrow" not in clerk.woken_s
 
     async def check_series(self):

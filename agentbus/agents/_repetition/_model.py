@@ -11,6 +11,8 @@ from ...messaging._durable._retry_policy import Attempts
 
 HOOK_PATH = "agentbus: final failure/"
 """The `CallRecord.path` of an `@on_final_failure` hook."""
+HOOK_FAILED = "Its @on_final_failure hook has failed too: "
+"""Starts `HookProgress.error`."""
 HOOK_UNDO = "its @on_final_failure hook"
 """The `CallRecord.undo` of such a hook that has had an effect."""
 

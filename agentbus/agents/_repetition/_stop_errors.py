@@ -8,6 +8,7 @@ from typing import cast
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.text_format import MessageToString
 
+from ..._support._error_attributes import is_marked
 from ..._support._failure_classification import FATAL
 from ..._support._simulation_hooks import report_stop
 from ..._text._secret_masking import abbreviate_tokens
@@ -25,6 +26,8 @@ CANNOT_REPEAT = "CannotRepeat"
 """The `HandlerFailed.error_type` of stopped work."""
 RECEIPT_EXPIRED = "ReceiptExpired"
 """The error type of work that has stopped because a receiver may no longer recognize a repetition."""
+STOPPED = "__agentbus_stopped__"
+"""The attribute that marks an error with which this process has stopped some work, whatever its type."""
 SHOWN_CHARACTERS = 300
 
 
@@ -32,6 +35,7 @@ def cannot_repeat(text: str, error_type: str = CANNOT_REPEAT) -> HandlerFailed:
     """Return the error of stopped work. No caller retries it."""
     error = HandlerFailed(text, error_type=error_type)
     setattr(error, FATAL, True)
+    setattr(error, STOPPED, True)
     report_stop(error)
     return error
 
@@ -145,6 +149,11 @@ def stop_of(error: BaseException) -> Stop:
         failures = each.failures.values() if isinstance(each, AllFailed) else ()
         found += (other for other in (each.__cause__, *members, *failures) if other is not None and other not in found)
     return ""
+
+
+def awaits_operator(error: BaseException) -> bool:
+    """Return whether work was stopped for an operator's decision. It may be healthy, so no hook must undo it."""
+    return is_marked(error, STOPPED) or bool(stop_of(error))
 
 
 def _as_recorded(recorded: RecordedCall, like: Message) -> Message | None:

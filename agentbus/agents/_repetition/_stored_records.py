@@ -35,7 +35,7 @@ from ._codec import decode_work, encode_work
 from ._decisions import Decision
 from ._expiry import MESSAGE_VERBS, CallExpiry, first_expiry
 from ._model import HOOK_UNDO, CallRecord, Period, RecordedCall, Route
-from ._stop_errors import expired_receipt, given_up, undone_work, unidentified_call, unverified_record
+from ._stop_errors import awaits_operator, expired_receipt, given_up, undone_work, unidentified_call, unverified_record
 from ._work_records import WorkRecords
 
 TRIES = 16
@@ -361,3 +361,8 @@ class StoredRecords:
             record.changed.clear()
         self._unsaved.clear()
         return content
+
+
+def is_final_failure(error: Exception, records: StoredRecords | None) -> bool:
+    """Return whether an event or a reminder that is given up needs its hook. A hook that has started must end."""
+    return not awaits_operator(error) or (records is not None and records.work.hook is not None)

@@ -34,7 +34,7 @@ from .._error_output import UsageError, printable
 from .._types._message_decoding import fields_of
 
 COLUMNS = ("TIME", "KIND", "WHAT", "STATUS", "NODE", "DETAILS")
-HEAD_FIELDS = ("agent", "method", "id", "status", "error", "input", "state")
+HEAD_FIELDS = ("agent", "method", "id", "status", "activity", "error", "input", "state")
 DETAILS = ("attempts", "ended", "due", "winners", "error", "value")
 VALUE_LENGTH = 2000
 """The most characters of a message or a result that are printed without ``--json``."""

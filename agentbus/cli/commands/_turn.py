@@ -50,7 +50,7 @@ from .._error_output import UsageError, printable
 from .._turn_handles import HANDLE_SUBCOMMANDS, ID_HELP, add_selection, confirm, find_one, selected_agent
 from .._types._message_decoding import fields_of
 
-COLUMNS = ("AGENT", "METHOD", "ID", "STATE", "CHANGED", "ERROR")
+COLUMNS = ("AGENT", "METHOD", "ID", "CHOSEN", "STATE", "ACTIVITY", "CHANGED", "ERROR")
 ENDED_STEPS = ("done", "failed", "inherited")
 REQUEST_LENGTH = 2000
 """The most characters of a request that are printed without ``--json``."""
@@ -203,7 +203,9 @@ def _fields(turn: TurnSummary) -> dict[str, str]:
         "agent": turn.agent,
         "method": turn.method,
         "id": turn.id,
+        "chosen": turn.chosen_id,
         "state": turn.state,
+        "activity": turn.activity,
         "changed": _time(turn.changed_s),
         "error": turn.error,
     }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from functools import cache, wraps
 from types import new_class
 from typing import Any
@@ -12,12 +12,13 @@ from google.protobuf.empty_pb2 import Empty
 
 from ..._support._message_limits import STREAMING_CONCURRENCY
 from ...agents._behavior_collection import MARK, Rpc, add
-from ...agents._behavior_specs import LifespanSpec, RpcSpec
+from ...agents._behavior_specs import CRON_PACKAGE, LifespanSpec, RpcSpec
 from ...agents._decorator_validation import check_brackets, check_method, check_stuck_after, usage_example
 from ...agents._handler_context import Context
 from ...declared._message_base_class import Message
-from ...errors import ConfigurationError, DefinitionError, Refused
+from ...errors import ConfigurationError, DefinitionError
 from ...storage.turns._durable_rpc import DurableRpc
+from ...storage.turns._model import not_from_schedule
 from .._model import Schedule
 from .._schedules import cron_schedule, next_occurrence
 from ._scheduler import CronScheduler
@@ -75,7 +76,7 @@ def _request_type(method: str) -> type[Any]:
     """Return the request of a method's turns. An agent can have only one method for each type."""
     name = f"Due_{method}"
     body = {"__module__": __name__, "__qualname__": name, "__annotations__": {"due_s": float, "occurrences": int}}
-    return new_class(name, (Message,), {"package": "agentbus.cron"}, lambda names: names.update(body))
+    return new_class(name, (Message,), {"package": CRON_PACKAGE}, lambda names: names.update(body))
 
 
 class CronRpc(DurableRpc[Any, Empty]):
@@ -95,17 +96,21 @@ class CronRpc(DurableRpc[Any, Empty]):
 
         @wraps(function)
         async def run(agent: object, due: Any, ctx: Context) -> Empty:
-            if ctx.sender != ctx.me:
-                raise Refused(f"only its schedule starts {ctx.me}.{spec.name}. Add an @rpc to start the work by hand.")
             await CronScheduler(ctx, spec, schedule).wait_for_other_runs(due.due_s)
             ctx._due = due.due_s, due.occurrences  # pyright: ignore[reportPrivateUsage]
             await function(agent, ctx)
             return Empty()
 
+        @wraps(function)
+        async def refuse(_: object, _due: Any, ctx: Context) -> AsyncIterator[Empty]:
+            raise not_from_schedule(ctx.me, spec.name)
+            yield  # The requests of a durable method are answered by a generator.
+
         async def submit_runs(_: object, ctx: Context) -> None:
             await CronScheduler(ctx, spec, schedule).run()
 
         super().__init__(run, spec, request, Empty, True)
+        self._function = refuse  # A request must not take the id of a run.
         submit_runs.__name__ = f"_schedule_of_{spec.name}"
         add(submit_runs, LifespanSpec(name=submit_runs.__name__, beside=True))
         self._submit_runs = submit_runs

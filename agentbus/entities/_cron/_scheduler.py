@@ -82,7 +82,7 @@ class CronScheduler:
             return 0.0
         if not record.is_submitted:
             request = cast("Any", self._spec.type)(due_s=record.due_s, occurrences=record.occurrences)
-            await submit_request(self._ctx, self._ctx.me, self._spec.name, request, run_id(record.due_s))
+            await submit_request(self._ctx, self._ctx.me, self._spec.name, request, run_id(record.due_s), is_due=True)
             await self._write(replace(record, is_submitted=True), revision)
             return 0.0
         if self._since_s is None and record.schedule == self._schedule:

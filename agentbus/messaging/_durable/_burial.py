@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
-from ..._text._strings import clip
+from ..._text._strings import clip, join_sentences
 from ...errors import PayloadTooLarge, error_text
 from ...transports._interface import Job, storage_time_s
 from ...transports._stream_specs import MESSAGE_ID
@@ -91,7 +91,7 @@ async def bury(
     reason = " ".join(f"{type(error).__name__}: {error_text(error)}".split())
     longest = min(STOPPED_REASON_CHARACTERS, port.bus.transport.max_payload // 32) if stop else 0
     longest = max(longest, REASON_CHARACTERS)
-    headers[DEAD_REASON] = f"{clip(reason[:longest], longest)} {hook_error}".rstrip()
+    headers[DEAD_REASON] = join_sentences(clip(reason[:longest], longest), hook_error).rstrip()
     headers[DEAD_BEHAVIOR] = behavior
     headers[DEAD_ATTEMPTS] = str(attempts)
     headers[DEAD_SEQUENCE] = str(job.sequence)

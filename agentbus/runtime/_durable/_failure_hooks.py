@@ -24,7 +24,7 @@ from ...agents._agent_and_node_views import AgentView
 from ...agents._behavior_specs import DEFAULT_BACKOFF, MAX_DELIVER
 from ...agents._final_failure import FailedWork
 from ...agents._handler_context import Context
-from ...agents._repetition._model import HOOK_PATH, HOOK_UNDO, HookProgress
+from ...agents._repetition._model import HOOK_FAILED, HOOK_PATH, HOOK_UNDO, HookProgress
 from ...agents._repetition._plain_steps import PlainStep, call_step
 from ...agents._repetition._recorded_attempt import RecordedAttempt
 from ...agents._repetition._stores import RecordStore
@@ -148,7 +148,7 @@ class FailureHooks:
     def _end(self, error: str) -> float:
         has_effect = self._record.has_effect or self._may_have_acted or (self.has_changed_state and not error)
         self._record.undo = HOOK_UNDO if has_effect else ""
-        sentence = error and f"Its @on_final_failure hook has failed too: {error}"
+        sentence = error and HOOK_FAILED + error
         self._record.hook = self._progress._replace(has_ended=True, error=sentence)
         return 0.0
 

@@ -22,6 +22,7 @@ def timeline_json(timeline: Timeline, show_bytes: ShowBytes = bytes.hex) -> dict
         "method": timeline.method,
         "id": timeline.id,
         "status": timeline.status,
+        "activity": timeline.activity,
         "error": timeline.error,
     }
     shown: dict[str, Any] = {name: value for name, value in fields.items() if value}

@@ -14,11 +14,11 @@ class TimelineEntry:
 
     Attributes:
         time_s: When it began, by the broker's clock. For a reminder, it is the due time.
-        kind: A turn has ``request``, ``run``, ``step``, ``attempt``, ``sleep``, ``wait``, ``signal`` and ``end``. A key
-            has ``event``, ``reminder``, ``attempt`` and ``failure``.
+        kind: A turn has ``request``, ``run``, ``step``, ``attempt``, ``sleep``, ``wait``, ``signal``, ``hook`` and
+            ``end``. A key has ``event``, ``reminder``, ``attempt`` and ``failure``.
         name: The name of the step, the method or the reminder, or the type of the message.
         status: Such as ``running``, ``done`` or ``failed``. The guide "Timelines" lists the values for each kind.
-        ended_s: When a step, a sleep or a wait ended.
+        ended_s: When a step, a sleep, a wait or a hook ended.
         due_s: When a sleep or a wait is due to end, or when the next attempt is due.
         node: The node that ran the handler or the step, or the sender of a message.
         attempts: The failed attempts so far.
@@ -28,7 +28,9 @@ class TimelineEntry:
     """
 
     time_s: float
-    kind: Literal["request", "run", "step", "attempt", "sleep", "wait", "signal", "end", "event", "reminder", "failure"]
+    kind: Literal[
+        "request", "run", "step", "attempt", "sleep", "wait", "signal", "hook", "end", "event", "reminder", "failure"
+    ]
     name: str = ""
     status: str = ""
     ended_s: float | None = None
@@ -51,8 +53,9 @@ class Timeline:
     Attributes:
         id: The turn's own id, or the key.
         method: The turn's method. It is empty for a key.
-        status: For a turn, ``queued``, ``running``, ``waiting``, ``retrying``, ``completed``, ``failed`` or
-            ``cancelled``. For a key, ``idle``, ``busy``, ``retrying`` or ``absent``.
+        status: For a turn, as in `TurnState`. For a key, ``idle``, ``busy``, ``retrying`` or ``absent``.
+        activity: For a running turn, ``parked`` while it waits, for example for a signal, and ``retrying`` during an
+            outage. Otherwise, it is empty.
         error: The error that has ended the turn, or that it is waiting out.
         input: The turn's request, while it is stored. A message of an unknown type is `bytes`.
         state: The key's committed state, in the same form.
@@ -64,6 +67,7 @@ class Timeline:
     id: str
     method: str = ""
     status: str
+    activity: str = ""
     error: str = ""
     input: Message | bytes | None = None
     state: Message | bytes | None = None

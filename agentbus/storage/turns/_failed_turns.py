@@ -17,10 +17,11 @@ from google.protobuf.message import DecodeError
 
 from ..._support._error_attributes import define_notes
 from ..._support._storage_defaults import FORGOTTEN_S
+from ..._text._strings import join_sentences
 from ..._text._terminal_escaping import printable_lines
 from ...agents._handler_context import Context, bus_of
 from ...agents._repetition._stop_errors import stop_of
-from ...errors import AgentBusError, HandlerFailed, StorageFailed, StorageFull, TurnCancelled, error_text
+from ...errors import AgentBusError, HandlerFailed, StorageFailed, StorageFull, error_text
 from ...messaging._encoding._causes._codec import write_cause
 from .._blobs import blob_deletions, blob_id, blob_writes, read_blob
 from .._key_value_bucket import Bucket
@@ -115,7 +116,7 @@ async def report_failure(
     if end is None or end.failure is None:
         return
     error = error or end.failure
-    hook = None if isinstance(end.failure, TurnCancelled) else hook_progress(replay)
+    hook = hook_progress(replay)
     if hook is None and is_deliberate(end, error):
         return
     had_effect = may_have_had_effect(replay, error) or is_undone_by_hook(replay)
@@ -129,10 +130,11 @@ async def report_failure(
         agent=ctx.me,
         behavior=behavior,
         failed_s=ctx.clock(),
-        error=" ".join(filter(None, sentences)),
+        error=join_sentences(*sentences),
         had_effect=had_effect,
         may_have_compensated=is_final(replay, end),
         request_id=asked.receipt.request_id,
+        chosen_id=asked.submission.id or asked.receipt.id,
     )
     bus = bus_of(ctx)
     bucket = await bus.shared(JournalStore).bucket()

@@ -6,11 +6,12 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from google.protobuf.message import Message
 
 from ...agents._behavior_collection import failure_hook_of
-from ...agents._behavior_specs import TURNS_OF
+from ...agents._behavior_specs import TURNS_OF, is_cron_request
 from ...agents._cross_thread_calls import in_loop
 from ...agents._handler_context import Context, host_of
 from ...agents._instance_behaviors import definition_of
@@ -18,6 +19,7 @@ from ...agents._repetition._codec import encode_changes
 from ...agents._repetition._model import HOOK_PATH, CallRecord
 from ...errors import PayloadTooLarge
 from ...messaging._encoding._idempotency import Attempt, WorkOrigin, turn_origin
+from ...messaging._encoding._serialization import full_name
 from ...runtime._durable._durable_worker import DurableWorker
 from ...runtime._durable._failure_hooks import FailureHooks, HookOutcome, with_ids
 from ...runtime._durable._held_events import job_of
@@ -33,10 +35,12 @@ class _HookContext(Context):
 
     __slots__ = ("_asked",)
 
-    def __init__(self, ctx: Context, asked: TurnAsked, ids: Attempt) -> None:
+    def __init__(self, ctx: Context, asked: TurnAsked, request: Any, ids: Attempt) -> None:
         assert ctx._inbound is not None
         super().__init__(ctx._host, with_ids(ctx._inbound, ids), 0, ctx._attempt)
         self._asked = asked
+        if is_cron_request(full_name(request)):
+            self._due = request.due_s, request.occurrences
 
     @property
     def sender(self) -> str:
@@ -99,7 +103,8 @@ async def run_turn_hook(
     hooks = FailureHooks(host, [hook] if hook else [], store, _origin(ctx, asked))
 
     async def call(ids: Attempt) -> AsyncIterator[None]:
-        yield await hooks.call(request, _HookContext(ctx, asked, ids), asked.submission.id or asked.receipt.id)
+        hook_ctx = _HookContext(ctx, asked, request, ids)
+        yield await hooks.call(request, hook_ctx, asked.submission.id or asked.receipt.id)
 
     async def attempt(ids: Attempt) -> None:
         # The hook counts its own crashes. The turn's event may have no attempt left for them.

@@ -74,7 +74,7 @@ async def locate(speaker: Speaker, address: TurnAddress, request_type: str = "")
     bucket = await bus.shared(JournalStore).bucket()
     if (receipt := await find_receipt(bus, bucket, address, request_type)) is not None:
         return LocatedTurn(FoundTurn(agent, receipt.turn, owner), True, receipt)
-    event, _ = await bus.shared(SubmittedEvents).read(port, address.topic, owner)
+    event, _ = await bus.shared(SubmittedEvents).read(port, address.topic, owner, request_type)
     if event is not None:
         has_journal = await get_confirmed(bucket, f"{key_of(agent, event.turn)}.0") is not None
         return LocatedTurn(FoundTurn(agent, event.turn, owner), has_journal, event=event)
@@ -191,6 +191,7 @@ class TurnHandle[R: Message]:
 
         Raises:
             TurnEnded: The turn has ended, and has not received a signal with this id.
+            Refused: This sender has used the id for a signal with other content.
             ConfigurationError: The method does not declare the message's type.
             AgentBusError: The errors of a durable `publish`.
         """
@@ -199,7 +200,12 @@ class TurnHandle[R: Message]:
         )
 
     async def cancel(self) -> None:
-        """Cancel the turn permanently, unless it has ended. Raises `NoResponders` if no node hosts its agent."""
+        """Cancel the turn permanently, unless it has ended.
+
+        Raises:
+            Refused: The turn has failed, and its `on_final_failure` hook is running. That hook is not interrupted.
+            NoResponders: No node hosts its agent.
+        """
         address = self._address
         located = await in_loop(self._speaker._port(), self._locate)
         request = CancelTurn(id=located.turn.id)

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Literal, cast
 
 from ..._support._failure_classification import FATAL
-from ...errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed, StorageFailed, TurnCancelled
+from ...errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed, Refused, StorageFailed, TurnCancelled
 
 SILENT_S = 10.0
 """Seconds without a heartbeat from a turn's process after which another process takes over."""
@@ -72,6 +72,19 @@ class TurnInterrupted(DeadlineExceeded):
 def cancelled() -> TurnCancelled:
     """Return the error of a cancelled turn."""
     return TurnCancelled("the turn was cancelled")
+
+
+def too_late_to_cancel() -> Refused:
+    """Return the error for the cancellation of a turn whose hook may be in the middle of a refund."""
+    return Refused(
+        "the turn was not cancelled, because it has failed and its @on_final_failure hook has started. The turn is "
+        "listed as failed when the hook has ended."
+    )
+
+
+def not_from_schedule(agent: str, method: str) -> Refused:
+    """Return the error for a request to a `cron` method."""
+    return Refused(f"only its schedule starts {agent}.{method}. Add an @rpc to start the work by hand.")
 
 
 def withdrawn() -> StorageFailed:

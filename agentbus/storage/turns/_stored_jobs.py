@@ -6,7 +6,7 @@ from typing import Any, cast
 
 from google.protobuf.message import Message
 
-from ...agents._behavior_collection import Rpc
+from ...agents._behavior_collection import Rpc, UnnamedHandler
 from ...agents._decorator_validation import check_type
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context
@@ -98,7 +98,7 @@ def _time_left_s(ctx: Context, deadline_s: float) -> float:
     raise error
 
 
-class _UnnamedMethod:
+class _UnnamedMethod(UnnamedHandler):
     """Replaces itself with a durable method once its class provides the name, which `rpc` needs."""
 
     def __init__(self, function: Any, declare: Any) -> None:
@@ -106,6 +106,7 @@ class _UnnamedMethod:
         self._declare = declare
 
     def __set_name__(self, owner: type, name: str) -> None:
+        self.name = name
         self._function.__name__ = name
         self._function.__qualname__ = f"{owner.__qualname__}.{name}"
         self._function.__module__ = owner.__module__

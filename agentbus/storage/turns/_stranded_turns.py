@@ -1,4 +1,4 @@
-"""Finds out whether a release has renamed or removed the durable method of a waiting turn.
+"""Finds out whether a release has renamed or removed the durable method of a waiting turn, or one of its signals.
 
 During a rollout, another process may still have the method. A process that lacks it therefore stores a *probe*, which
 is a `WaitingTurn` without an id. Every process that has the method deletes the probe, even if all its slots are busy.
@@ -6,6 +6,9 @@ is a `WaitingTurn` without an id. Every process that has the method deletes the 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from ...agents._behavior_specs import RpcSpec
 from ...agents._handler_context import Context, host_of
 from ...errors import CheckpointInvalid, HandlerFailed
 from .._bucket_reserve import using_reserve
@@ -19,14 +22,22 @@ PROBE_S = 7 * 86400
 """The TTL of a probe, which nobody deletes if its method never returns."""
 
 
+def durable_spec(ctx: Context, behavior: str) -> RpcSpec | None:
+    """Return this release's durable method with a name, if there is one."""
+    return next((spec for spec in host_of(ctx).behaviors.rpc if spec.durable and spec.name == behavior), None)
+
+
 async def is_method_gone(ctx: Context, bucket: Bucket, behavior: str) -> bool:
     """Return whether no copy of this agent has answered a method's probe in time. The first call stores the probe."""
-    if any(spec.durable and spec.name == behavior for spec in host_of(ctx).behaviors.rpc):
-        return False
-    name = f"agentbus: probe for {behavior}"
+    return durable_spec(ctx, behavior) is None and await is_probe_unanswered(ctx, bucket, behavior)
+
+
+async def is_probe_unanswered(ctx: Context, bucket: Bucket, behavior: str, signals: Sequence[str] = ()) -> bool:
+    """Return whether no copy has a method with these signal types. The first call stores the probe."""
+    name = " ".join((f"agentbus: probe for {behavior}", *signals))
     if (probe := await read_wait(bucket, ctx.me, name)) is not None:
         return ctx.clock() >= probe.probed_s + STRANDED_S
-    probe = WaitingTurn(behavior=behavior, probed_s=ctx.clock())
+    probe = WaitingTurn(behavior=behavior, probed_s=ctx.clock(), signals=signals)
     with using_reserve():  # A full bucket gets room when turns end.
         await bucket.put(wait_key(ctx.me, name), probe.SerializeToString(), ttl_s=PROBE_S)
     return False

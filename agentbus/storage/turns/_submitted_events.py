@@ -17,6 +17,7 @@ from typing import NamedTuple
 from google.protobuf.message import DecodeError
 
 from ..._support._storage_defaults import STORAGE_S
+from ...agents._behavior_specs import is_cron_request
 from ...errors import Conflict, PayloadTooLarge, SchemaMismatch, Unauthorized
 from ...messaging._bus import Bus
 from ...messaging._durable._durable_streams import DurableStreams
@@ -69,8 +70,14 @@ class SubmittedEvents:
         self._bus = bus
         self._streams = DurableStreams(bus.transport, bus.subjects, StreamLimits())
 
-    async def read(self, port: Port, topic: str, owner: str) -> SubjectState:
-        """Read the subject of a turn. `topic` is the result of `turn_topic`."""
+    async def read(self, port: Port, topic: str, owner: str, request_type: str = "") -> SubjectState:
+        """Read the subject of a turn.
+
+        Args:
+            topic: The result of `turn_topic`.
+            request_type: The method's request type, if it is known. Only its agent can submit to a `cron` method.
+        """
+        only_sender = topic.partition(".")[0] if is_cron_request(request_type) else None
         subject = self._bus.subjects.durable(full_name(TurnAsked), topic)
         stream, stored_subject = await self._place(port, subject)
         transport = self._bus.transport
@@ -81,7 +88,7 @@ class SubmittedEvents:
         while sequence < last.sequence:
             stored = await transport.after(stream, stored_subject, sequence) or last
             sequence = stored.sequence
-            if (event := self._open(subject, stored)) is None:
+            if (event := self._open(subject, stored)) is None or only_sender not in (None, event.frame.source):
                 continue
             if _is_expiry(event, topic):
                 request = None

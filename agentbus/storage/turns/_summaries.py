@@ -15,7 +15,7 @@ from ._machine import CallOutage, TurnClaimed, TurnEnded, TurnRetried
 from ._parked_turns import wait_key
 from ._submitted_events import SubmittedEvent
 
-UNFINISHED = ("queued", "running", "waiting", "retrying")
+UNFINISHED = ("waiting", "running")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,8 +23,10 @@ class TurnSummary:
     """One turn.
 
     Attributes:
-        id, method: Empty if the stored journal lacks them, as those of version 0.4.0 do. A queued turn may lack both.
-        state: One of `UNFINISHED`, or else ``completed``, ``failed`` or ``cancelled``.
+        id, method: Empty if the stored journal lacks them, as those of version 0.4.0 do. A waiting turn may lack both.
+        chosen_id: The id of `Node.submit`, or the result of a ``durable=`` function.
+        state: See `TurnState.status`.
+        activity: See `Timeline.activity`.
         changed_s: The time of the journal's last write.
         failed: The turn's record, while the turn is listed as failed.
         address: Set for a submitted request that no host has accepted. Such a turn has no journal yet.
@@ -33,7 +35,9 @@ class TurnSummary:
     agent: str
     id: str
     method: str = ""
+    chosen_id: str = ""
     state: str
+    activity: str = ""
     changed_s: float
     error: str = ""
     failed: FailedTurn | None = None
@@ -46,6 +50,7 @@ def summarize_failed(failed: FailedTurn) -> TurnSummary:
         agent=failed.agent,
         id=failed.id,
         method=failed.behavior,
+        chosen_id=failed.chosen_id,
         state="failed",
         changed_s=failed.failed_s,
         error=failed.error,
@@ -59,7 +64,8 @@ def summarize_submitted(address: TurnAddress, event: SubmittedEvent) -> TurnSumm
         agent=address.agent,
         id=event.turn,
         method=address.method,
-        state="queued",
+        chosen_id=address.id,
+        state="waiting",
         changed_s=event.stored_s,
         address=address,
     )
@@ -84,23 +90,25 @@ async def summarize(bucket: Bucket, key: str, last: int, turn: str = "") -> Turn
         return None
     second = await bucket.get(f"{key}.1")
     claims = [each for each in decode(second.value, key) if isinstance(each, TurnClaimed)] if second else []
+    receipt = await _receipt_in(bucket, head)
     summary = TurnSummary(
         agent=key.partition(".")[0],
         id=turn or head.id,
-        method=claims[0].behavior if claims else (await _receipt_in(bucket, head)).behavior,
-        state="running" if claims else "queued",
+        method=claims[0].behavior if claims else receipt.behavior,
+        chosen_id=receipt.id,
+        state="running" if claims else "waiting",
         changed_s=newest.time_s,
     )
     if end is not None:
         state, error = describe_end(end.failure)
         return replace(summary, state=state, error=error)
     if retry := next((each for each in entries if isinstance(each, TurnRetried)), None):
-        return replace(summary, state="retrying", error=retry.error)
+        return replace(summary, activity="retrying", error=retry.error)
     outages = {each.name: each.status for each in entries if isinstance(each, CallOutage)}
     if status := next(filter(None, outages.values()), None):
-        return replace(summary, state="retrying", error=status)
+        return replace(summary, activity="retrying", error=status)
     is_waiting = await bucket.get(wait_key(summary.agent, summary.id)) is not None
-    return replace(summary, state="waiting") if is_waiting else summary
+    return replace(summary, activity="parked") if is_waiting else summary
 
 
 async def _lacks_receipt(bucket: Bucket, head: TurnRecord) -> bool:

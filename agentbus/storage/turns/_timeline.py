@@ -123,6 +123,7 @@ class TimelineReader:
             id=turn.id,
             method=turn.method,
             status=turn.state,
+            activity=turn.activity,
             error=turn.error,
             input=None if request is None else parse_message(request_type, request, self._pools),
             entries=tuple(entries),

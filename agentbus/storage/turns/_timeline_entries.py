@@ -9,6 +9,8 @@ import json
 from dataclasses import replace
 from typing import Any
 
+from ...agents._repetition._codec import apply_changes
+from ...agents._repetition._model import HOOK_FAILED, HOOK_PATH, CallRecord
 from ...runtime._durable._codec import OutcomeFields
 from .._timelines._codec import winners_in
 from .._timelines._messages import Pools, parse_message
@@ -19,6 +21,7 @@ from ._machine import (
     INHERITED,
     SLEEP,
     CallOutage,
+    CallsChanged,
     Entry,
     StepCalled,
     StepFailure,
@@ -34,6 +37,8 @@ from ._waiting_callers import BEFORE_ERROR
 
 FACT = "agentbus: "
 """Starts the names of the steps that only record a fact."""
+HOOK = StepId(FACT + "the hook", 0)
+"""Stands for the `@on_final_failure` hook among the open steps."""
 
 
 class JournalTimeline:
@@ -53,6 +58,7 @@ class JournalTimeline:
         self._event = ""  # the id of the turn's event
         self._open: dict[StepId, int] = {}  # the positions in `entries` of the steps and sleeps that have not ended
         self._ended: set[StepId] = set()
+        self._hook = CallRecord(HOOK_PATH)
 
     def read(self, entry: Entry, time_s: float) -> None:
         """Add what the next entry of the journal means, if anything."""
@@ -75,6 +81,8 @@ class JournalTimeline:
             case TurnRetried():
                 attempt = TimelineEntry(time_s=time_s, kind="attempt", status="failed", error=entry.error)
                 self._add(replace(attempt, attempts=entry.number))
+            case CallsChanged() if entry.changes.path == HOOK_PATH:
+                self._read_hook(entry, time_s)
             case TurnEnded():
                 self._read_end(entry.failure, time_s)
             case _:
@@ -120,6 +128,19 @@ class JournalTimeline:
             self._open[step] = self._add(sleep)
         elif (start := StepId(step.name.removesuffix(", ended"), step.number)) in self._open:
             self._close(start, time_s, status="done")
+
+    def _read_hook(self, entry: CallsChanged, time_s: float) -> None:
+        apply_changes(self._hook, entry.changes)
+        if (progress := self._hook.hook) is None or HOOK in self._ended:
+            return
+        if HOOK not in self._open:
+            self._open[HOOK] = self._add(TimelineEntry(time_s=time_s, kind="hook", status="running"))
+        position = self._open[HOOK]
+        failed_attempts = progress.attempts.begun if progress.error else progress.attempts.begun - 1
+        self.entries[position] = replace(self.entries[position], attempts=failed_attempts)
+        if progress.has_ended:
+            error = progress.error.removeprefix(HOOK_FAILED)
+            self._close(HOOK, time_s, status="failed" if error else "done", error=error)
 
     def _mark_inherited(self) -> None:
         """All steps so far are copies. Those without an outcome run again, unless the turn takes another path."""

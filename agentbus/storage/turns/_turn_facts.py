@@ -10,6 +10,7 @@ from ...agents._handler_context import Context, host_of
 from ...agents._repetition._codec import encode_changes
 from ...agents._repetition._comparison import payload_digest
 from ...agents._repetition._model import CallRecord
+from ...agents._repetition._stop_errors import STOPPED
 from ...errors import PayloadTooLarge
 from ._codec import TurnAsked
 from ._journal_writer import LARGEST, TurnJournal
@@ -52,6 +53,7 @@ class TurnFacts:
 
     def stop(self, error: Exception) -> Exception:
         """Stop the turn, and return the error to raise."""
+        setattr(error, STOPPED, True)
         self.stop_error = self.stop_error or error
         return self.stop_error
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ...agents._behavior_collection import failure_hook_of
 from ...agents._repetition._model import HOOK_UNDO, Resolution
+from ...agents._repetition._stop_errors import awaits_operator
 from ...errors import Refused
 from ._codec import HEAD, FailedTurn, TurnAsked, decode
 from ._failure_rules import is_deliberate
@@ -23,7 +24,9 @@ def needs_hook(agent: type, behavior: str, replay: ReplayState, end: TurnEnded) 
         return False
     if hook_progress(replay) is not None:
         return True
-    return not is_deliberate(end, end.failure) and bool(failure_hook_of(agent, behavior))
+    if is_deliberate(end, end.failure) or awaits_operator(end.failure):
+        return False
+    return bool(failure_hook_of(agent, behavior))
 
 
 def check_decision(failed: FailedTurn, asked: TurnAsked, resolution: Resolution | None) -> bool:

@@ -146,7 +146,7 @@ def test_turn_in_an_outage_is_shown_as_retrying_instead_of_failed():
             await anext(reply)
         await office.sim.sleep(20)
         [turn] = await office.finder.unfinished()
-        assert (turn.id, turn.state, await office.listed()) == (reply.id, "retrying", [])
+        assert (turn.id, turn.activity, await office.listed()) == (reply.id, "retrying", [])
         assert "the bank is away" in turn.error
 
     run(scenario)

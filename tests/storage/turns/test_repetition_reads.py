@@ -96,5 +96,5 @@ async def test_accepted_request_with_an_id_is_listed_as_queued(sim):
     node = await sim.node("host", agents=[Shop()])
     replies = asyncio.gather(order(node, id="7"), order(node, id="8"))
     await sim.sleep(1)
-    assert sorted(await unfinished(node)) == ["queued", "running"]
+    assert sorted(await unfinished(node)) == ["running", "waiting"]
     await replies

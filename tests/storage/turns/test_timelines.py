@@ -50,7 +50,7 @@ def test_timeline_has_the_input_steps_attempts_waits_signals_nodes_and_winners(i
         await sim.sleep(600)
         waiting = await turn.timeline()
         wait = only(waiting, "wait")
-        assert (waiting.status, wait.name, wait.status) == ("waiting", "documents.Decision", "waiting")
+        assert (waiting.activity, wait.name, wait.status) == ("parked", "documents.Decision", "waiting")
         assert wait.due_s - wait.time_s == pytest.approx(86400, abs=1)
 
         sim.crash("a")
@@ -108,7 +108,7 @@ def test_request_without_a_host_is_queued_with_its_input_and_its_early_signals()
         turn = await submit(sim, web)
         await turn.signal(Decision())
         timeline = await turn.timeline()
-        assert (timeline.status, timeline.input) == ("queued", LETTER)
+        assert (timeline.status, timeline.input) == ("waiting", LETTER)
         assert [(each.kind, each.status) for each in timeline.entries] == [("request", "stored"), ("signal", "unread")]
 
     run(scenario)

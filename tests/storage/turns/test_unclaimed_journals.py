@@ -61,9 +61,9 @@ async def test_turn_is_listed_as_queued_only_once_it_is_accepted(sim, kind):
     reply = asyncio.create_task(ask(web, "order", **options))
     await claim.reached()
     await sim.sleep(0.1)
-    assert await states() == ["queued"]
+    assert await states() == ["waiting"]
     await fail_to_accept(web, **options)
-    assert await states() == ["queued"]
+    assert await states() == ["waiting"]
     claim.release()
     assert await reply
 
