@@ -17,6 +17,8 @@ Overflow = Literal["reject", "drop_oldest", "block"]
 Unsigned = Literal["refuse", "allow"]
 KeyScope = Literal["node", "realm"]
 MessageType = type[Message]  # an alias, because the field `type` below hides the builtin
+CRON_PACKAGE = "agentbus.cron"
+"""The package of the request types of `cron` methods."""
 SIGNALS_OF = "_signals_of_"
 """Starts the name of the behavior that delivers the signals of a durable method."""
 TURNS_OF = "_turns_of_"
@@ -193,6 +195,11 @@ class RpcSpec(Spec):
     honors_ids: bool = False
     read_only: bool = False
     single_reply: bool = False
+
+
+def is_cron_request(type_name: str) -> bool:
+    """Return whether a request type belongs to a `cron` method, whose turns only its own schedule may start."""
+    return type_name.startswith(f"{CRON_PACKAGE}.")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,7 @@ import asyncio
 from contextlib import suppress
 from hashlib import sha256
 
-from ...agents._behavior_specs import RpcSpec
+from ...agents._behavior_specs import RpcSpec, is_cron_request
 from ...agents._handler_context import Context, bus_of, host_of
 from ...errors import Conflict, StorageFailed, StorageFull, Unauthorized
 from ...messaging._bus import Bus
@@ -24,7 +24,7 @@ from ._caller_checks import admission_of, encode_admission
 from ._codec import FORMAT, CancelTurn, TurnAdmission, TurnAsked, TurnReceipt, encode_owner
 from ._journal_store import JournalStore
 from ._journal_writer import key_of
-from ._model import missing
+from ._model import missing, not_from_schedule
 from ._submitted_events import SubmittedEvents
 from ._submitting import other_request
 from ._turn_receipts import chosen_receipt_key
@@ -42,7 +42,7 @@ async def accept(ctx: Context, asked: TurnAsked, spec: RpcSpec) -> bool:
     """Complete a submitted event, as if the agent had stored it. Return False if it has no turn of its own.
 
     Raises:
-        Refused: Its id belongs to another request.
+        Refused: Its id belongs to another request, or only a schedule starts the method.
         Unauthorized: It was not sent for the caller whose subject it has.
     """
     bus = bus_of(ctx)
@@ -52,6 +52,8 @@ async def accept(ctx: Context, asked: TurnAsked, spec: RpcSpec) -> bool:
             f"the request of {address} has the subject of another caller or id. If a gateway has submitted it, check "
             "that the gateway's identity is still valid."
         )
+    if is_cron_request(full_name(spec.type)) and ctx.sender != ctx.me:
+        raise not_from_schedule(ctx.me, spec.name)
     bucket = await bus.shared(JournalStore).bucket()
     receipt = await _new_receipt(ctx, bucket, address, asked, spec)
     completed = TurnAsked(

@@ -33,6 +33,7 @@ from ...agents._behavior_specs import TURNS_OF
 from ...agents._handler_context import Context, host_of
 from ...errors import AgentBusError, CheckpointInvalid, Conflict
 from ...messaging._bus import Bus
+from ...messaging._encoding._serialization import full_name
 from ...messaging._requests._request_call import DurableMethod
 from ...runtime._durable._durable_worker import DurableWorker
 from ...transports._interface import ConsumerSpec, Inspecting, Job, Redelivering, address_of
@@ -151,9 +152,9 @@ class ParkedTurns:
         )
         self._tasks = OwnedTasks()
         self._known: dict[str, _KnownWait] = {}  # by key, in the order of the last change
-        self._foreign: dict[str, str] = {}  # by key, the method of each wait that this copy cannot continue
+        self._foreign: dict[str, str] = {}  # by key, the method and signals of each wait that this copy lacks
         self._has_foreign = asyncio.Event()
-        self._probe = ""  # the key of this behavior's probe, while it is stored
+        self._probes: set[str] = set()  # the keys of the stored probes that this behavior can answer
         self._woken: set[int] = set()  # the revisions that were woken and still parked at the last check
         self._resident: set[str] = set()  # the turns that wait in their handlers here
         self._on_wake: dict[str, tuple[int, Callable[[], None]]] = {}  # by key, with the registered revision
@@ -163,6 +164,7 @@ class ParkedTurns:
         self._backlog: TurnBacklog | None = None
         self._queued_prefix = f"{self._agent}{QUEUED}{self._behavior}="
         self._spec = next(spec for spec in worker.host.behaviors.rpc if spec.name == self._behavior)
+        self._signals = sorted(map(full_name, self._spec.signals))
         self.recursion = RecursiveTurns(worker, DurableMethod(self._agent, self._behavior), self._resident)
 
     def start(self) -> None:
@@ -325,7 +327,9 @@ class ParkedTurns:
                 del self._on_parked[key]
 
     def _record(self, turn: str, job: Job) -> WaitingTurn:
-        return WaitingTurn(id=turn, behavior=self._behavior, sequence=job.sequence, deliveries=job.attempt)
+        return WaitingTurn(
+            id=turn, behavior=self._behavior, sequence=job.sequence, deliveries=job.attempt, signals=self._signals
+        )
 
     async def _delete(self, key: str, revision: int | None) -> None:
         await (await self._bucket()).commit([Delete(key, revision, ttl_s=FORGOTTEN_S)])
@@ -343,12 +347,13 @@ class ParkedTurns:
         self._foreign.pop(key, None)
         if wait.limits or self._worker.host.limits is not None:
             self._worker.host.open_limits().parked.note(self._behavior, key, wait)
-        if wait.id and wait.behavior not in self._methods:
-            self._foreign[key] = wait.behavior
+        lacks_signals = wait.behavior == self._behavior and any(each not in self._signals for each in wait.signals)
+        if wait.id and (lacks_signals or wait.behavior not in self._methods):
+            self._foreign[key] = " ".join((wait.behavior, *wait.signals))
             self._has_foreign.set()
-        elif wait.behavior == self._behavior and not wait.id:
-            self._probe = key
-        elif wait.behavior == self._behavior:
+        if wait.behavior == self._behavior and not wait.id and not lacks_signals:
+            self._probes.add(key)
+        elif wait.behavior == self._behavior and wait.id:
             is_parked = bool(wait.address)
             self._known[key] = _KnownWait(entry.revision, wait.sequence, wait.deliveries > 1, is_parked, wait.woken)
             for notify in self._on_parked.get(key, ()) if is_parked else ():
@@ -359,12 +364,12 @@ class ParkedTurns:
             self._backlog.note_wait(key, wait)
 
     async def _check(self) -> None:
-        if probe := self._probe:
-            self._probe = ""  # The next probe can arrive before the deletion is acknowledged.
+        for probe in sorted(self._probes):
+            self._probes.remove(probe)  # The next probe can arrive before the deletion is acknowledged.
             try:
                 await self._delete(probe, None)
             except AgentBusError:
-                self._probe = probe
+                self._probes.add(probe)
                 raise
         if self._known:
             await self._end_dropped()

@@ -42,6 +42,7 @@ from ._signal_mailbox import (
     taken_signals,
     undeclared_signal,
 )
+from ._signal_races import OpenReceive, SignalRace
 from ._signal_targets import mailbox_of
 from ._step_matching import Match
 from ._step_runner import StepRunner
@@ -64,13 +65,14 @@ class TurnSignals:
         self._steps = steps
         self._facts = steps.facts
         self._bus = steps.facts.port.bus
-        self._kinds = kinds
+        self.kinds = kinds
         self._mailbox = mailbox
         self._start = mailbox_start(steps.facts.replay) or self._open_mailbox()
         self._calls = Counter[type[Message]]()  # the calls of `receive` in this run
         self._taken: dict[str, StepId] = {}  # the step that has each signal, by `signal_key`
         # How far the mailbox has been read, by step name and `sender`. `_put_back` replaces the dictionary.
         self._positions: dict[tuple[str, str | None], int] = {}
+        self._race = SignalRace(self._peek)
         self._read_journal(steps.facts.replay)
 
     def _read_journal(self, replay: ReplayState) -> None:
@@ -104,8 +106,8 @@ class TurnSignals:
         return in_loop(self._facts.port, lambda: self._run_step(found, kind, limit_s, sender))
 
     def _check(self, kind: type[Message], timeout_s: Any, sender: object) -> None:
-        if kind not in self._kinds:
-            raise undeclared_signal(self._mailbox.method, kind, self._kinds)
+        if kind not in self.kinds:
+            raise undeclared_signal(self._mailbox.method, kind, self.kinds)
         if timeout_s is not None and not (is_number(timeout_s) and timeout_s >= 0):
             raise ConfigurationError(f"ctx.receive: timeout_s={timeout_s!r} is invalid. Pass 0 or more seconds.")
         if sender is not None and not (isinstance(sender, str) and sender):
@@ -118,13 +120,14 @@ class TurnSignals:
 
     async def _run_step[S: Message](self, found: Match, kind: type[S], timeout_s: float, sender: str | None) -> S:
         matched: list[Match] = []  # A replay can be cancelled while `reach` waits for the earlier results.
-        try:
-            call = await self._steps.reach(found, matched.append)
-            return await self._steps.complete(call, lambda _: self._wait(call.step, kind, timeout_s, sender), 0)
-        except BaseException:
-            if matched:
-                self._put_back(found.call.step)
-            raise
+        with self._race.entered(kind, sender) as reader:
+            try:
+                call = await self._steps.reach(found, matched.append)
+                return await self._steps.complete(call, lambda _: self._wait(call.step, reader, timeout_s), 0)
+            except BaseException:
+                if matched:
+                    self._put_back(found.call.step)
+                raise
 
     def _put_back(self, step: StepId) -> None:
         """Leave the signal of a failed or cancelled step to the other calls."""
@@ -133,26 +136,38 @@ class TurnSignals:
             self._positions = {}
             self._facts.waits.wake_tasks()
 
-    async def _wait[S: Message](self, step: StepId, kind: type[S], timeout_s: float, sender: str | None) -> S:
+    async def _wait(self, step: StepId, reader: OpenReceive, timeout_s: float) -> Message | None:
         due_s = self._deadline_s(step, timeout_s)
+        self._race.set_deadline(reader, due_s)
         revision = None
         while True:
-            left_s = due_s - self._facts.clock()  # Only a read that starts after the deadline can prove a timeout.
+            changed = self._race.changed
+            # Only a read that starts after the deadline can prove a timeout. A timer can fire slightly early.
+            is_overdue = due_s - self._facts.clock() <= 0.001
             try:
-                message = await self._take(step, kind, due_s, sender)
+                signal = await self._peek(reader, due_s)
+                has_outcome = signal is not None or is_overdue
+                is_first = has_outcome and await self._race.is_first(reader, signal)
             except AgentBusError as error:
                 is_temporary = error.retryable or isinstance(error, NotYetTrusted)
                 if not is_temporary or self._facts.waits.hand_over_after(error):
                     raise
                 await asyncio.sleep(RETRY_S)
                 continue
-            if message is not None:
-                return message
-            if left_s <= 0.001:  # A timer can fire slightly early.
-                source = "" if sender is None else f" from {sender!r}"
-                raise SignalTimeout(f"no {kind.__name__} signal{source} has arrived within {timeout_s:g} s")
-            left_s = min(max(0.0, due_s - self._facts.clock()), LONGEST_PARKING_S)
-            revision = await self._facts.waits.wait(revision, left_s, is_timer=True, is_long=left_s > LONG_S)
+            if is_first and not changed.is_set():
+                break
+            if has_outcome:
+                await changed.wait()
+            else:
+                left_s = min(max(0.0, due_s - self._facts.clock()), LONGEST_PARKING_S)
+                revision = await self._facts.waits.wait(revision, left_s, is_timer=True, is_long=left_s > LONG_S)
+        self._race.set_deadline(reader, None)
+        if signal is None:
+            source = "" if reader.sender is None else f" from {reader.sender!r}"
+            raise SignalTimeout(f"no {reader.kind.__name__} signal{source} has arrived within {timeout_s:g} s")
+        self._positions[step.name, reader.sender] = signal.sequence
+        self._record(step, signal, position=0 if reader.sender else signal.sequence)
+        return self._parse(reader.kind, signal)
 
     def _deadline_s(self, step: StepId, timeout_s: float) -> float:
         """Return the stored deadline. Its entry names the turn's event, so a retry of the turn gets a new one."""
@@ -165,21 +180,21 @@ class TurnSignals:
             self._facts.add(StepFinished(entry, encode_outcome(due_s)))
         return due_s
 
-    async def _take[S: Message](self, step: StepId, kind: type[S], due_s: float, sender: str | None) -> S | None:
-        """Give a step the first signal that no other step has, if that signal was stored by the deadline."""
-        positions, reader = self._positions, (step.name, sender)
+    async def _peek(self, reader: OpenReceive, due_s: float) -> StoredSignal | None:
+        """Return a call's first signal that no step has taken, if that signal was stored by the deadline."""
+        kind, sender = reader.kind, reader.sender
+        positions, key = self._positions, (RECEIVE + full_name(kind), sender)
         topic = self._mailbox.topic(full_name(kind))
-        async with aclosing(stored_messages(self._bus, topic, positions.get(reader, 0))) as messages:
+        async with aclosing(stored_messages(self._bus, topic, positions.get(key, 0))) as messages:
             async for stored in messages:
                 signal = self._open(stored)
                 is_free = signal is not None and signal.key not in self._taken and sender in (None, signal.sender)
                 if positions is not self._positions or (is_free and stored.time_s > due_s):
                     break
-                positions[reader] = stored.sequence
-                if signal is not None and is_free and (message := self._parse(kind, signal)) is not None:
-                    self._record(step, signal, position=0 if sender else stored.sequence)
-                    return message
-        return None if positions is self._positions else await self._take(step, kind, due_s, sender)
+                if signal is not None and is_free and self._parse(kind, signal) is not None:
+                    return signal
+                positions[key] = stored.sequence
+        return None if positions is self._positions else await self._peek(reader, due_s)
 
     def _record(self, step: StepId, signal: StoredSignal, position: int) -> None:
         self._taken[signal.key] = step

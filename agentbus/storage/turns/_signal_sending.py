@@ -34,6 +34,7 @@ from ._handle import locate
 from ._journal_store import JournalStore
 from ._replay_state import ReplayState
 from ._signal_codec import TurnSignal
+from ._signal_ids import check_signal_id
 from ._signal_mailbox import (
     RECEIVE,
     SignalMailbox,
@@ -102,6 +103,7 @@ class _Sending:
         """Add the signal to an entity's transaction, which may also contain the request of the turn."""
         envelope = self._envelope(message, chosen or "")
         request = self._bus.subjects.durable(full_name(TurnAsked), self._address.topic)
+        await self._check_id(message, chosen)
         if self._speaker._is_in_outbox(request) or await self._is_needed(message, envelope.id):
             await self._speaker.publish(envelope, topic=self._topic(message), durable=True)
 
@@ -120,10 +122,12 @@ class _Sending:
         may_be_stored = False
         try:
             envelope = self._envelope(message, signal_id)
-            if not await in_loop(self._speaker._port(), partial(self._is_needed, message, signal_id)):
-                return Stored(stream="", sequence=0, duplicate=True)
-            may_be_stored = True
-            return await self._publish(message, envelope)
+            stored = Stored(stream="", sequence=0, duplicate=True)
+            if await in_loop(self._speaker._port(), partial(self._is_needed, message, signal_id)):
+                may_be_stored = True
+                stored = await self._publish(message, envelope)
+            await self._check_id(message, chosen)  # After the write, the check cannot delay the turn or miss a rival.
+            return stored
         except BaseException:
             release()
             if call is not None and not may_be_stored:
@@ -136,6 +140,11 @@ class _Sending:
         stored = await self._speaker.publish(envelope, topic=self._topic(message), durable=True, id=event_id)
         assert stored is not None
         return stored
+
+    async def _check_id(self, message: Message, chosen: str | None) -> None:
+        if chosen is not None:
+            check = partial(check_signal_id, self._speaker, self._address, self._request_type, message, chosen)
+            await in_loop(self._speaker._port(), check)
 
     def _topic(self, message: Message) -> str:
         return mailbox_at(self._address).topic(full_name(message))

@@ -17,6 +17,7 @@ from hashlib import sha256
 from google.protobuf.message import Message
 
 from ...agents._attempts import keep_id
+from ...agents._behavior_specs import is_cron_request
 from ...agents._cross_thread_calls import in_loop
 from ...agents._repetition._model import Route
 from ...agents._repetition._running import OutgoingCall
@@ -32,19 +33,32 @@ from ._addresses import TurnAddress
 from ._codec import SUBMITTED_FORMAT, TurnAsked, TurnSubmitted
 from ._earlier_owners import earlier_chosen_turns
 from ._journal_store import JournalStore
+from ._model import not_from_schedule
 from ._submitted_events import SubmittedEvents
 from ._turn_lookup import find_receipt
 
 
 async def submit_request(
-    speaker: Speaker, agent: str, method: str, request: Message, chosen: str | None, budget: str = ""
+    speaker: Speaker,
+    agent: str,
+    method: str,
+    request: Message,
+    chosen: str | None,
+    budget: str = "",
+    *,
+    is_due: bool = False,
 ) -> TurnAddress:
     """Store a request for a durable method, and return the address of its turn. `chosen` is the caller's id, if any.
 
+    Args:
+        is_due: Whether the caller is the schedule of a `cron` method.
+
     Raises:
-        Refused: The id belongs to another request.
+        Refused: The id belongs to another request, or only a schedule starts the method.
         AgentBusError: The errors of a durable `publish`.
     """
+    if is_cron_request(full_name(request)) and not is_due:
+        raise not_from_schedule(agent, method)
     address = partial(TurnAddress, agent, method, owner=speaker._caller_scope().owner)
     address("automatic" if chosen is None else chosen)  # A wrong argument must not be recorded as a call.
     receiver, port = f"{agent}.{method}", speaker._port()
@@ -141,11 +155,12 @@ class _Submission:
 
     async def _write(self, subject: str, body: bytes, timeout_s: float) -> Stored:
         bus, address = self._port.bus, self._address
+        request_type = self._asked.submission.type
         last = 0
         while True:
             with suppress(Conflict):
                 return await self._events.append(subject, body, last, timeout_s)
-            earlier, last = await self._events.read(self._port, address.topic, address.owner)
+            earlier, last = await self._events.read(self._port, address.topic, address.owner, request_type)
             if earlier is not None:
                 break
         if earlier.asked is None:

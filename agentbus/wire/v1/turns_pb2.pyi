@@ -423,7 +423,7 @@ class TurnWoken(_message.Message):
     def __init__(self, awaited: _Optional[_Iterable[_Union[TurnWoken.Method, _Mapping]]] = ...) -> None: ...
 
 class WaitingTurn(_message.Message):
-    __slots__ = ("id", "behavior", "sequence", "deliveries", "address", "until_s", "woken", "probed_s", "limits")
+    __slots__ = ("id", "behavior", "sequence", "deliveries", "address", "until_s", "woken", "probed_s", "limits", "signals")
     ID_FIELD_NUMBER: _ClassVar[int]
     BEHAVIOR_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
@@ -433,6 +433,7 @@ class WaitingTurn(_message.Message):
     WOKEN_FIELD_NUMBER: _ClassVar[int]
     PROBED_S_FIELD_NUMBER: _ClassVar[int]
     LIMITS_FIELD_NUMBER: _ClassVar[int]
+    SIGNALS_FIELD_NUMBER: _ClassVar[int]
     id: str
     behavior: str
     sequence: int
@@ -442,7 +443,8 @@ class WaitingTurn(_message.Message):
     woken: bool
     probed_s: float
     limits: _containers.RepeatedCompositeFieldContainer[LimitPlace]
-    def __init__(self, id: _Optional[str] = ..., behavior: _Optional[str] = ..., sequence: _Optional[int] = ..., deliveries: _Optional[int] = ..., address: _Optional[str] = ..., until_s: _Optional[float] = ..., woken: bool = ..., probed_s: _Optional[float] = ..., limits: _Optional[_Iterable[_Union[LimitPlace, _Mapping]]] = ...) -> None: ...
+    signals: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[str] = ..., behavior: _Optional[str] = ..., sequence: _Optional[int] = ..., deliveries: _Optional[int] = ..., address: _Optional[str] = ..., until_s: _Optional[float] = ..., woken: bool = ..., probed_s: _Optional[float] = ..., limits: _Optional[_Iterable[_Union[LimitPlace, _Mapping]]] = ..., signals: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class LimitPlace(_message.Message):
     __slots__ = ("limit", "priority", "tenant", "sender", "is_handler")
@@ -459,7 +461,7 @@ class LimitPlace(_message.Message):
     def __init__(self, limit: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., sender: _Optional[str] = ..., is_handler: bool = ...) -> None: ...
 
 class FailedTurn(_message.Message):
-    __slots__ = ("id", "agent", "behavior", "failed_s", "error", "had_effect", "may_have_compensated", "request_id", "blob")
+    __slots__ = ("id", "agent", "behavior", "failed_s", "error", "had_effect", "may_have_compensated", "request_id", "blob", "chosen_id")
     ID_FIELD_NUMBER: _ClassVar[int]
     AGENT_FIELD_NUMBER: _ClassVar[int]
     BEHAVIOR_FIELD_NUMBER: _ClassVar[int]
@@ -469,6 +471,7 @@ class FailedTurn(_message.Message):
     MAY_HAVE_COMPENSATED_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     BLOB_FIELD_NUMBER: _ClassVar[int]
+    CHOSEN_ID_FIELD_NUMBER: _ClassVar[int]
     id: str
     agent: str
     behavior: str
@@ -478,7 +481,8 @@ class FailedTurn(_message.Message):
     may_have_compensated: bool
     request_id: bytes
     blob: str
-    def __init__(self, id: _Optional[str] = ..., agent: _Optional[str] = ..., behavior: _Optional[str] = ..., failed_s: _Optional[float] = ..., error: _Optional[str] = ..., had_effect: bool = ..., may_have_compensated: bool = ..., request_id: _Optional[bytes] = ..., blob: _Optional[str] = ...) -> None: ...
+    chosen_id: str
+    def __init__(self, id: _Optional[str] = ..., agent: _Optional[str] = ..., behavior: _Optional[str] = ..., failed_s: _Optional[float] = ..., error: _Optional[str] = ..., had_effect: bool = ..., may_have_compensated: bool = ..., request_id: _Optional[bytes] = ..., blob: _Optional[str] = ..., chosen_id: _Optional[str] = ...) -> None: ...
 
 class FailedTurnData(_message.Message):
     __slots__ = ("asked", "event", "cause", "hops", "owner", "errors")
