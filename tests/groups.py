@@ -58,6 +58,7 @@ TESTED_IN = {"tables": "data", "wire": "messaging"}
 
 NEED_EXTRAS = (
     "detection/detectors/test_half_space_trees.py",
+    "storage/limits/test_realms.py",
     "support/test_http_errors.py",
     "support/test_outage_errors.py",
     "test_import_cycles.py",

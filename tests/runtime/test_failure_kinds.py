@@ -143,8 +143,8 @@ def test_durable_event_waits_out_an_outage_behind_a_request(error, handled):
     assert (len(reserved), letters) == ((1, 0) if handled else (0, 1))
 
 
-@pytest.mark.parametrize(("durable", "retryable"), [(True, True), (lambda order: "same", False)], ids=["new", "chosen"])
-def test_outage_in_a_turn_is_retryable_only_if_a_retry_gets_a_new_id(durable, retryable):
+@pytest.mark.parametrize("durable", [True, lambda order: "same"], ids=["new", "chosen"])
+def test_outage_in_a_turn_is_retryable_whoever_has_chosen_its_id(durable):
     class Stock(Agent):
         @rpc(Order, Order, durable=durable)
         async def reserve(self, order: Order, ctx: Context):
@@ -158,7 +158,7 @@ def test_outage_in_a_turn_is_retryable_only_if_a_retry_gets_a_new_id(durable, re
                 _ = [chunk async for chunk in chunks]
         return caught.value.retryable
 
-    assert Simulation(seed=1).run(scenario) is retryable
+    assert Simulation(seed=1).run(scenario) is True
 
 
 def test_streaming_reply_is_not_retried_after_its_first_chunk_for_a_group():
