@@ -215,9 +215,9 @@ def _check_failure_hooks(cls: type, members: list[Any], specs: list[AnySpec]) ->
             where = f"@on_final_failure at {cls.__qualname__}.{member.__name__}"
             if not any(spec.name == handler and _is_stored_work(spec) for spec in specs):
                 raise DefinitionError(
-                    f"{where}: {handler!r} is not a method of this class that handles stored work, so it never fails "
-                    "finally. Name a durable @rpc, a durable @on, a @cron, or an entity's @on(key=...) or @reminder. "
-                    "For live work, catch the error in the handler or in its caller."
+                    f"{where}: {handler!r} is not a method of this class that handles stored work, so it has no "
+                    "final failure. Name a durable @rpc, a durable @on, a @cron, or an entity's @on(key=...) or "
+                    "@reminder. For live work, catch the error in the handler or in its caller."
                 )
             if (other := hooks.setdefault(handler, member.__name__)) != member.__name__:
                 raise DefinitionError(f"{where}: {handler!r} already has the hook {other!r}. Merge the two hooks.")

@@ -68,7 +68,7 @@ def _configure_submit(parser: ArgumentParser) -> None:
     parser.add_argument("agent", metavar="AGENT", help="the agent's name")
     parser.add_argument("method", metavar="METHOD", help="the name of its durable method")
     parser.add_argument("text", metavar="JSON", nargs="?", default="{}", help=JSON_HELP)
-    parser.add_argument("--id", metavar="ID", help="the turn's id, with which a repetition starts no second turn")
+    parser.add_argument("--id", metavar="ID", help="the turn's id; repeating it does not start a second turn")
     add_link(parser)
 
 
@@ -81,7 +81,7 @@ def _configure_signal(parser: ArgumentParser) -> None:
     _configure_state(parser)
     parser.add_argument("type", metavar="TYPE", help="the full or short name of a type in the method's signals=")
     parser.add_argument("text", metavar="JSON", nargs="?", default="{}", help=JSON_HELP)
-    parser.add_argument("--id", metavar="ID", help="the signal's id, with which a repetition is received only once")
+    parser.add_argument("--id", metavar="ID", help="the signal's id; a repeated signal is received only once")
 
 
 def _configure_result(parser: ArgumentParser) -> None:

@@ -91,7 +91,9 @@ class TurnApi:
                     await handle.signal(message, id=key)
             except Refused:
                 advice = "Read its state. If it has failed, an operator can retry it"
-                raise HTTPException(409, f"the turn {handle.id!r} has ended, and takes no signal. {advice}") from None
+                raise HTTPException(
+                    409, f"the turn {handle.id!r} has ended, and accepts no signals. {advice}"
+                ) from None
         return JSONResponse({"id": handle.id}, 202)
 
     async def _state(self, request: Request) -> Response:

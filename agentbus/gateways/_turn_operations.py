@@ -24,7 +24,7 @@ _SIGNAL_ID = {
 _WAIT = {
     "name": "wait_s",
     "in": "query",
-    "description": "The most seconds to wait for the end of the turn.",
+    "description": "The maximum number of seconds to wait for the turn to end.",
     "schema": {"type": "number", "minimum": 0, "maximum": LONGEST_WAIT_S, "default": WAIT_S},
 }
 
@@ -37,7 +37,7 @@ def _response(description: str, schema: Schema) -> Schema:
     return {"description": description, **json_content(schema)}
 
 
-_STORED = _response("It is stored, and no agent needs to run.", _object({"id": _STRING}, "id"))
+_STORED = _response("The message is stored, even if no agent is running.", _object({"id": _STRING}, "id"))
 _ENTRY = _object(
     dict.fromkeys(("time", "kind", "name", "status", "ended", "due", "node", "error"), _STRING)
     | {"attempts": {"type": "integer"}, "winners": {"type": "array", "items": _STRING}},

@@ -114,7 +114,7 @@ class Witness(Agent):
         try:
             if not self._new:
                 raise ConfigurationError(
-                    f"the store of the witness {ctx.me!r} is empty, so the witness would cosign any history. Name the "
+                    f"the store of the witness {ctx.me!r} is empty, so the witness would cosign any history. Pass the "
                     "store that it has used before, or pass new=True if it has never cosigned these logs"
                 )
             await self._store.write([(STARTED, b"1")])

@@ -73,9 +73,9 @@ OF_LIMITS = {
         "limit_waiting_calls", "Calls and parked turns that wait for a limit.", ("limit",), counter=False
     ),
     "running": _Family("limit_running_calls", "Calls that hold a slot of a limit.", ("limit",), counter=False),
-    "started": _Family("limit_started_calls", "Calls that a limit has let start.", ("limit",)),
+    "started": _Family("limit_started_calls", "Calls that a limit has allowed to start.", ("limit",)),
     "paused": _Family(
-        "limit_paused_copies", "Copies that know that a Retry-After pauses a limit.", ("limit",), counter=False
+        "limit_paused_copies", "Copies in which a Retry-After has paused a limit.", ("limit",), counter=False
     ),
 }
 OF_ENTITIES = {

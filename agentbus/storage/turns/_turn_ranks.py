@@ -49,7 +49,7 @@ def _priority(spec: RpcSpec, request: Message) -> int:
     if value is None:
         return 0
     if not isinstance(value, int):
-        raise Refused(f"the priority of {spec.name} is a {type(value).__name__}. Let priority= return an integer.")
+        raise Refused(f"the priority of {spec.name} is a {type(value).__name__}. Make priority= return an integer.")
     return max(PRIORITIES[0], min(int(value), PRIORITIES[-1]))
 
 
@@ -59,7 +59,7 @@ def _tenant(spec: RpcSpec, request: Message) -> str:
         return ""
     if not isinstance(value, (str, int)):
         raise Refused(
-            f"the tenant of {spec.name} is a {type(value).__name__}. Let tenant= return a string or an integer."
+            f"the tenant of {spec.name} is a {type(value).__name__}. Make tenant= return a string or an integer."
         )
     encoded = str(value).encode("utf-8", "backslashreplace")
     tenant = encoded.decode()

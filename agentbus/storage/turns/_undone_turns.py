@@ -14,7 +14,7 @@ from ._replay_state import ReplayState
 
 UNDONE_REMEDY = (
     "Its @on_final_failure hook has had an effect, which may have undone the steps. To run all steps again with new "
-    "keys, use `agentbus turn retry --as-new`. Only if the finished steps still stand, pass --recorded instead."
+    "keys, use `agentbus turn retry --as-new`. Pass --recorded instead only if the finished steps still stand."
 )
 
 

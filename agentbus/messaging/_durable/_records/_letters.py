@@ -119,7 +119,7 @@ def remedy(subjects: Subjects, number: int, headers: Mapping[str, str]) -> str:
     if headers[STOPPED_HEADER] == UNDONE:
         return (
             " Its @on_final_failure hook has had an effect, which may have undone the work. To do all the work again "
-            f"with new keys, run `{as_new}`. Only if the earlier calls still stand, run `{recorded}`."
+            f"with new keys, run `{as_new}`. Run `{recorded}` only if the earlier calls still stand."
         )
     return (
         f" If the new call is for another item, or redoes undone work, run `{as_new}`. Only if the recorded call has "
