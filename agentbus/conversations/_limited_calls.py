@@ -20,7 +20,9 @@ from .._support._validation import shown
 from ..agents._handler_context import Context
 from ..errors import DefinitionError, ModelUnavailable
 from ._chat_types import AnswerPiece, Provider, Said, ToolDefinition
+from ._handled_request import handled
 from .models._openai_client import FIRST_DELAY_S, MAX_DELAY_S
+from .sharing._codec import AskModel
 
 LONGEST_PAUSE_S = 120.0
 """If ``Retry-After`` asks for a longer pause, the call fails instead of being retried here."""
@@ -54,10 +56,12 @@ class LimitedProvider:
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
     ) -> AsyncGenerator[AnswerPiece | None]:
         await self.prepare()
+        is_hosted = handled(self.ctx, AskModel) is not None  # Such a request consists of this call alone.
         for attempt in count():
             has_begun = False
             try:
                 with permit_for(self.ctx, self.limit) as permit:
+                    permit.may_return_request = is_hosted
                     await permit.start()
                     async with aclosing(self.model.chat(messages, offers, longest)) as pieces:
                         while (piece := await permit.guard(anext, pieces, _END)) is not _END:

@@ -61,6 +61,9 @@ class Permit:
         waiting: The agent's permits that wait, to which this permit adds itself meanwhile.
         is_handler: Whether the permit is for a whole handler, which has not started.
         may_park: Whether a turn may be parked while it waits.
+
+    Attributes:
+        may_return_request: Whether the handler has done nothing yet, so that a stop may leave it to another copy.
     """
 
     def __init__(
@@ -71,6 +74,7 @@ class Permit:
         self._holder = holder
         self._waiting = waiting
         self._is_handler = is_handler
+        self.may_return_request = is_handler
         self._waits: TurnWaits | None = ctx.waits if isinstance(ctx, JournaledContext) else None
         self._turn = ctx.facts.turn if isinstance(ctx, JournaledContext) and may_park else ""
         self._ticket: PermitTicket | None = None
@@ -241,7 +245,7 @@ class Permit:
                 self._waits.hand_over()
             return
         inbound = self._ctx._inbound  # pyright: ignore[reportPrivateUsage]
-        if not self._is_handler or inbound is None:
+        if not self.may_return_request or inbound is None:
             return
         # A live event has no other receiver, and an entity's event stays with its key.
         if inbound.reply or (inbound.job is not None and not has_transactions(self._host.agent)):

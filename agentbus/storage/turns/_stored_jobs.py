@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, cast
 
 from google.protobuf.message import Message
@@ -29,6 +30,8 @@ def stored_job[Q: Message, R: Message](
     value: float | None = None,
     team: str = "",
     deadline_s: float | None = None,
+    priority: str | Callable[[Q], int] | None = None,
+    tenant: str | Callable[[Q], str | int] | None = None,
     concurrency: int = CONCURRENCY,
     middleware: tuple[Middleware, ...] = (),
 ) -> Rpc[Q, R]:
@@ -52,7 +55,7 @@ def stored_job[Q: Message, R: Message](
         deadline_s: The seconds from the storage of a job until it fails without a result. By default, there is no
             deadline.
         concurrency: How many jobs each copy of the agent has on offer or in progress. Further jobs wait in the log.
-        middleware: As for `rpc`.
+        priority, tenant, middleware: As for `rpc`.
     """
     check_type(job, "stored_job")
     check_type(result, "stored_job")
@@ -66,7 +69,9 @@ def stored_job[Q: Message, R: Message](
 
         return await ctx.step("job", offer, patience_s=deadline_s)
 
-    declare = rpc(job, result, durable=True, concurrency=concurrency, middleware=middleware)
+    declare = rpc(
+        job, result, durable=True, priority=priority, tenant=tenant, concurrency=concurrency, middleware=middleware
+    )
     return cast("Rpc[Q, R]", _UnnamedMethod(method, declare))
 
 

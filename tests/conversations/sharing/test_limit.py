@@ -37,6 +37,20 @@ async def test_the_hosts_of_a_model_share_its_limit(sim, kind, terms):
     assert [round(each - starts[0]) for each in starts] == list(range(8))
 
 
+@pytest.mark.parametrize("kind", [Clerk, Lasting])
+@simulated
+async def test_a_stopping_host_leaves_its_waiting_questions_to_the_others(sim, kind):
+    starts = []
+    for name in "one", "two":
+        await sim.node(name, agents={"model": Model(timed(starts), limit=limit(1))})
+    node = await sim.node("client", agents={"clerk": kind()})
+    answers = asyncio.gather(*(answer(node, session=str(each)) for each in range(24)))
+    await sim.sleep(2.5)
+    await sim.stop("one")
+    assert await answers == ["so it is"] * 24
+    assert len(starts) == 24
+
+
 @simulated
 async def test_turns_that_wait_for_their_agents_own_model_are_parked(sim):
     starts = []
