@@ -13,12 +13,14 @@ from agentbus.entities._placement import CopyView
 from agentbus.messaging._durable import _delivery_attempt_store, _retry_policy
 from agentbus.messaging._encoding._idempotency import Attempt
 from agentbus.runtime._lifecycle import _agent_view
+from agentbus.storage._limits._permits import Permit
 from agentbus.storage.turns._wrapped_run import WrappedRun
 from agentbus.testing import Simulation
 
 from . import columns
 from .columns import Outcome
 from .kinds import ENTITY_EVENT, EVENT, REMINDER, REQUEST, SINGLETON_EVENT, STEP, Row
+from .limit_column import limit_waits
 from .middleware_columns import method_middleware, node_middleware
 from .middleware_kinds import TURN
 from .table import ALL_COLUMNS, Cell
@@ -41,6 +43,7 @@ NO_STABLE_IDS = (Attempt, "_take", lambda self, *message: randbytes(16))
 NO_ROLLBACK = (Transaction, "roll_back", lambda self, *savepoint: None)
 NO_WRAPPED_RUNS = (WrappedRun, "run", lambda self, _, request: self._store(self._method(request, self._ctx)))
 NO_OWN_HANDLERS = (_agent_view, "is_application_work", lambda method, message_type: True)
+NO_WAITING_FOR_PERMITS = (Permit, "_patience_s", lambda self: 0.0)
 
 PROOFS = {
     columns.added_worker: (Row(ENTITY_EVENT), NO_REBALANCING, Outcome.NOT_SHARED),
@@ -57,6 +60,7 @@ PROOFS = {
     columns.retry_middleware: (Row(EVENT, sender=ENTITY_EVENT), NO_ROLLBACK, Outcome.NEW_KEY),
     method_middleware: (Row(TURN), NO_WRAPPED_RUNS, Outcome.CONTEXT_LOST),
     node_middleware: (Row(TURN), NO_OWN_HANDLERS, Outcome.FOREIGN_MESSAGE),
+    limit_waits: (limit_waits.rows[0], NO_WAITING_FOR_PERMITS, Outcome.FAILED),
 }
 
 
