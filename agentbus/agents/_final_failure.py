@@ -1,7 +1,5 @@
 """The decorator `on_final_failure`, and the argument of its methods. `runtime._durable._failure_hooks` runs them."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -64,8 +64,9 @@ def enacts[T: Message | Charter, A](
     `drain_s` to finish.
 
     If a decision has fields or enum values that `kind` lacks, the voter logs an error, and enacts nothing further until
-    you declare them. If the method calls `propose`, pass an `id`, because the method can run twice. If other programs
-    make proposals, save each new charter for them in an `@enacts` method for `Charter`.
+    you declare them. If the method calls `propose`, pass an
+    `id`, because the method can run twice. If other programs make proposals, save each new charter for them in an
+    `@enacts(Charter, replay=True)` method.
 
     Args:
         kind: A message class, or `Charter`.

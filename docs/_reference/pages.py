@@ -147,6 +147,7 @@ PAGES: Mapping[str, Page] = {
             "agentbus:cooperative",
             "agentbus:competitive",
             "agentbus:hybrid",
+            "agentbus:stored_job",
             "agentbus:Agent",
             "agentbus:Supervision",
             "agentbus:Backoff",

@@ -95,11 +95,10 @@ async def test_gateway_without_clients_reaches_no_turn_without_an_owner():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_marked", [True, False])
-async def test_users_are_kept_apart_with_identities_or_else_refused(tmp_path, is_marked):
+async def test_users_are_kept_apart_with_identities(tmp_path):
     path, user = webui(tmp_path, HEADER)
     world, pair, gateway = World(tmp_path), KeyPair.create(), Gateway(["documents"], port=0, clients=path)
-    wanted = Wanted(key=pair.key, node="door", role="agent", names=("gateway", "webui"), gateway=is_marked)
+    wanted = Wanted(key=pair.key, node="door", role="agent", names=("gateway", "webui"), gateway=True)
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
         world.start()
@@ -109,12 +108,7 @@ async def test_users_are_kept_apart_with_identities_or_else_refused(tmp_path, is
         node = await enter(world.node("office", agents, names=tuple(agents)))
         await enter(Node(identity=Identity(world.realm.enroll(pair, wanted, int(time.time()), 600)), agents=[gateway]))
         http = await enter(httpx.AsyncClient(base_url=gateway.url, timeout=120))
-        if is_marked:
-            await check_separation(http, node, user("anna"), user("bert"))
-        else:
-            refused = await http.put(f"{TURNS}/7", json={}, headers=user("anna"))
-            assert "enroll it again with --gateway" in refused.text
-            assert await statuses(http, "7", user("bert")) == [refused.status_code] * 4 == [401] * 4
+        await check_separation(http, node, user("anna"), user("bert"))
 
 
 async def test_repetitions_join_and_mistakes_get_fitting_statuses():

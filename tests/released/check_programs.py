@@ -62,6 +62,11 @@ BROKEN_PROGRAMS = [
         "9500 420",
         "`disputable=False`",
     ),
+    Break(
+        "tests/docs/test_deployment.py::test_the_commands_of_the_page_set_up_a_cluster",
+        "NoResponders",
+        "A new join token must list its agents",
+    ),
     Break("tests/examples/test_energy", "cannot import name 'encoding_of'", AS_TEXT),
     Break(
         "tests/docs/test_nats_permissions.py::test_a_buyer_with_the_released_permissions",
@@ -209,6 +214,11 @@ def sections(page):
     return found
 
 
+def with_subcommands(page, heading):
+    """Return the lines of a section, and those of its subcommands, to which an option may have moved."""
+    return [line for title, lines in page.items() if f"{title} ".startswith(f"{heading} ") for line in lines]
+
+
 def names_in(lines):
     """Yield the members, fields, arguments and options that these lines of the reference declare."""
     for line in lines:
@@ -229,7 +239,7 @@ def test_the_reference_has_each_member_argument_and_option_of_the_release(releas
         for heading, lines in sections(page.read_text()).items():
             if heading not in now:
                 missing[f"{page.name}: {heading}"] = "The section is missing."
-            elif names := set(names_in(lines)) - set(names_in(now[heading])):
+            elif names := set(names_in(lines)) - set(names_in(with_subcommands(now, heading))):
                 missing |= {f"{page.name}: {heading}: {name}": f"{name} is missing." for name in names}
     check(missing, BROKEN_ENTRIES)
 

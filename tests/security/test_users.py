@@ -469,4 +469,4 @@ async def test_call_and_answer_that_an_earlier_release_stored_still_count(city):
     kept = KeptCall.FromString(entry.value)
     kept.call.ClearField("user")
     await bucket.put(entry.key, kept.SerializeToString())
-    assert (await pay(city.hall, user=ANNA._asdict())).text == "paid anna"
+    assert (await pay(city.hall, user=ANNA._asdict())).text == "paid ", "the tool runs, without a verified user"

@@ -5,8 +5,6 @@ submitted request waits until a host accepts it.
 """
 
 # pyright: reportPrivateUsage=false
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -133,8 +133,12 @@ def test_masked_round_leaves_out_who_uses_another_scale():
 
 
 def test_masked_round_notices_false_shares():
+    def spoil(name: str, step: int, answer: bytes) -> bytes:
+        """Change the middle of a share, because X25519 ignores some bits at both ends of a secret."""
+        return answer[:-16] + bytes([answer[-16] ^ 1]) + answer[-15:] if (name, step) == ("c0", SECRETS) else answer
+
     with pytest.raises(ValueError, match="the shares of c9's secret are invalid"):
-        play(changes(4), lambda _, step, answer: answer[:-1] + b"\0" if step == SECRETS else answer)
+        play(changes(4), spoil)
 
 
 def begun(until: int) -> tuple[list[MaskedLearner], Mapping[str, bytes]]:

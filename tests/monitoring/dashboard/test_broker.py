@@ -29,7 +29,7 @@ from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.testing._nats_cluster import free_ports
 from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from bench._harness.waiting import poll_until, until
 from tests.cli.commands import agentbus, remove_durable_name
 from tests.runtime.test_supervised_outages import Database, Order, writer
 
@@ -185,8 +185,13 @@ async def test_a_stopped_subscriber_is_posted_and_exported_and_so_is_its_end(ser
         assert posts[2]["cause"] == posts[0]["title"] == "No agent subscribes to books"
 
         reader = {"Authorization": f"Bearer {page.dashboard.metrics_token_file.read_text().strip()}"}
-        metrics = (await page.get("/metrics", headers=reader)).raise_for_status().text.splitlines()
-        assert 'agentbus_realm_durable_waiting_events{durable="books",realm="shop"} 12.0' in metrics
+        metrics = []
+
+        async def has_counted_the_last_sales():
+            metrics[:] = (await page.get("/metrics", headers=reader)).raise_for_status().text.splitlines()
+            return 'agentbus_realm_durable_waiting_events{durable="books",realm="shop"} 12.0' in metrics
+
+        await poll_until(has_counted_the_last_sales)
         assert (
             'agentbus_realm_problem{kind="no_subscriber",realm="shop",title="No agent subscribes to books"} 12.0'
             in metrics
