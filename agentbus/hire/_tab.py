@@ -380,7 +380,8 @@ class Tab:
         for call in tab.reading.values():
             call._interrupt(Closed("this tab is closed. Read the reply within the block of `hire`"))
         tab.reading.clear()
-        tab.arrived, tab.ended = tab.total, True
+        tab.arrived = tab.total
+        tab.ended = True
 
     async def _close(self) -> None:
         self._closed = True

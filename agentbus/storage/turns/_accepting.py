@@ -139,7 +139,9 @@ async def _join(ctx: Context, bucket: Bucket, asked: TurnAsked, earlier: TurnRec
     joined = TurnReceipt()
     joined.CopyFrom(earlier)
     joined.is_submitted = True
-    joined.id, joined.behavior, joined.owner = asked.receipt.id, asked.receipt.behavior, asked.receipt.owner
+    joined.id = asked.receipt.id
+    joined.behavior = asked.receipt.behavior
+    joined.owner = asked.receipt.owner
     joined.request_id = asked.receipt.request_id
     # The write also keeps `JournalSweeper` from removing the receipt without an expiry after this event.
     await bucket.update(earlier.place, joined.SerializeToString(), revision)
@@ -150,7 +152,9 @@ async def _join(ctx: Context, bucket: Bucket, asked: TurnAsked, earlier: TurnRec
     starter = TurnAsked(format=FORMAT, id=earlier.turn, request=asked.request, declaration=asked.declaration)
     starter.receipt.CopyFrom(joined)
     starter.submission.CopyFrom(asked.submission)
-    starter.sender, starter.sender_key, starter.sender_epoch = joined.sender, joined.sender_key, joined.sender_epoch
+    starter.sender = joined.sender
+    starter.sender_key = joined.sender_key
+    starter.sender_epoch = joined.sender_epoch
     await ctx.publish(starter, topic=f"{ctx.me}.{joined.behavior}", durable=True)
 
 
