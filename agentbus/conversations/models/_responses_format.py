@@ -110,8 +110,8 @@ def _output_items(outline: list[Form], text: str, calls: list[Form]) -> Iterator
     for entry in outline:
         item = {name: value for name, value in entry.items() if name not in ("index", "start", "end", "commentary")}
         if item["type"] == "message":
-            said = entry["commentary"] if "commentary" in entry else text[entry["start"] : entry["end"]]
-            part: Form = {"type": "output_text", "text": said, "annotations": []}
+            content = entry["commentary"] if "commentary" in entry else text[entry["start"] : entry["end"]]
+            part: Form = {"type": "output_text", "text": content, "annotations": []}
             item |= {"role": "assistant", "status": "completed", "content": [part]}
         elif item["type"] == "function_call":
             item |= next(remaining)

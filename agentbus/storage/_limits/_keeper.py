@@ -149,10 +149,10 @@ class Keeper:
             return
         self._checked_s = now
         trusts_broker = not self._has_just_reconnected()
-        self._absent_s = {each: at_s for each, at_s in self._absent_s.items() if each.heard_s <= at_s}
+        self._absent_s = {each: at_s for each, at_s in self._absent_s.items() if each.reported_s <= at_s}
         for holder in list(machine.holders.values()):
-            is_quiet = not holder.number or now > holder.heard_s + HEARTBEAT_S + CHECK_S
-            if now >= min(holder.heard_s + SILENT_S, self._absent_s.get(holder, inf) + GONE_S):
+            is_quiet = not holder.number or now > holder.reported_s + HEARTBEAT_S + CHECK_S
+            if now >= min(holder.reported_s + SILENT_S, self._absent_s.get(holder, inf) + GONE_S):
                 machine.drop(holder, now)
                 self._absent_s.pop(holder, None)
             elif is_quiet and trusts_broker and (holder.permits or holder.waiting):

@@ -35,7 +35,7 @@ class KnownHolder:
     """A copy of the agent, as the keeper knows it.
 
     Attributes:
-        heard_s: When its last report arrived.
+        reported_s: When its last report arrived.
         number: The number of the last report that was applied.
         is_synced: Whether no report is missing since its last full report.
         reply: The next message to it, if it needs one.
@@ -43,7 +43,7 @@ class KnownHolder:
     """
 
     inbox: str
-    heard_s: float
+    reported_s: float
     number: int = 0
     is_synced: bool = False
     reply: LimitGrants | None = None
@@ -114,7 +114,7 @@ class KeeperMachine:
         holder = self.holders.get(inbox) or self.holders.setdefault(inbox, KnownHolder(inbox, now))
         if report.number <= holder.number:
             return
-        holder.heard_s = now
+        holder.reported_s = now
         holder.is_synced = report.is_full or (holder.is_synced and report.number == holder.number + 1)
         holder.next_reply().needs_full_report = not holder.is_synced
         if report.pause_s:
@@ -235,7 +235,7 @@ class KeeperMachine:
             holder.permits[number] = item
             self._accounts.note_call(now)
         else:
-            holder, number = max(item.tickets, key=lambda ticket: ticket[0].heard_s)
+            holder, number = max(item.tickets, key=lambda ticket: ticket[0].reported_s)
             self._reserved[item.turn] = _TurnReservation(now + RESERVED_S, item.rank.tenant, holder)
             self._called[item.turn] = None
             if len(self._called) > REMEMBERED_CALLS:
