@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from typing import Any
 
@@ -66,9 +67,13 @@ def create_limited(rate: int | None, running: int | None) -> Agent:
     return Limited()
 
 
+def host_name(pid: int) -> str:
+    return f"host-{pid}"
+
+
 async def host(channel: Channel, url: str, rate: int | None = None, running: int | None = None) -> dict[str, Any]:
     agent = create_limited(rate, running) if rate or running else Unlimited()
-    async with Node(url, agents={AGENT: agent}):
+    async with Node(url, name=host_name(os.getpid()), agents={AGENT: agent}):
         channel.ready()
         return await channel.told(timeout_s=LIFETIME_S)
 

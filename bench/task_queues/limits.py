@@ -21,10 +21,15 @@ from signal import SIGCONT, SIGKILL, SIGSTOP
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
+from agentbus import Node
+from agentbus.storage import Bucket
+from agentbus.storage._limits._codec import LimitRecord
+from agentbus.storage._limits._keeper import limit_key
 from agentbus.testing import Cluster
 
 from .._harness.frame import Comparison, Figure, Ground, Measures, Outcome, Side, measure
 from .._harness.nats_server import free_port
+from .agentbus_workflows import AGENT, host_name
 from .programs import start_child
 from .workflow_client import Start, Work, read_starts
 from .workflow_fleet import SYNC, System, agentbus, create_starts_file, dbos
@@ -78,15 +83,26 @@ async def measure_holder(system: System, ground: Ground) -> Measures:
         return {"free_s": starts[1].at_s - killed_s}
 
 
-async def measure_keeper(signal: int, ground: Ground) -> Measures:
-    """Signal the first host, which is the keeper, and measure the longest time without a start."""
+async def keeper_name(url: str) -> str:
+    """Return the name of the node that keeps the only limit."""
+    async with Node(url) as node:
+        bucket = await Bucket.open(node, "checkpoints")
+        entry = await bucket.get(limit_key(AGENT, "call"))
+    assert entry is not None
+    return LimitRecord.FromString(entry.value).keeper.split(".")[2]
+
+
+async def measure_keeper(signal: int, ground: Ground, *, is_keeper: bool = True) -> Measures:
+    """Signal the keeper or another host, and measure the longest time without a start."""
     async with agentbus(ground, hosts=3, rate=RATE) as fleet:
         await fleet.submit(Work("call"), 3 * RATE * WINDOW_S)
         await fleet.wait_for("call", 2 * RATE)
-        os.kill(fleet.hosts[0].pid, signal)
+        keeper = await keeper_name(fleet.url)
+        pid = next(host.pid for host in fleet.hosts if (keeper == host_name(host.pid)) == is_keeper)
+        os.kill(pid, signal)
         await asyncio.sleep(FREEZE_S)
         if signal == SIGSTOP:
-            os.kill(fleet.hosts[0].pid, SIGCONT)
+            os.kill(pid, SIGCONT)
         await asyncio.sleep(3.0)
         starts = fleet.starts("call")
     times_s = [*(start.at_s for start in starts), time.monotonic()]
@@ -169,10 +185,15 @@ def figures() -> list[Figure]:
             name="keeper",
             title="The keeper fails",
             method=f"The keeper is killed, or frozen for {FREEZE_S:g} s.",
-            sides=(Side("killed", partial(measure_keeper, SIGKILL)), Side("frozen", partial(measure_keeper, SIGSTOP))),
+            sides=(
+                Side("killed", partial(measure_keeper, SIGKILL)),
+                Side("frozen", partial(measure_keeper, SIGSTOP)),
+                Side("holder", partial(measure_keeper, SIGSTOP, is_keeper=False)),
+            ),
             comparisons=(
                 ours(title="killed: the longest gap", ours="killed", measure="gap_s", unit="s", bar=3),
                 ours(title="frozen: the longest gap", ours="frozen", measure="gap_s", unit="s", bar=5),
+                ours(title="another host is frozen: the longest gap", ours="holder", measure="gap_s", unit="s", bar=5),
                 ours(title="killed: the worst second", ours="killed", measure="worst", unit="starts", bar=RATE),
                 ours(title="frozen: the worst second", ours="frozen", measure="worst", unit="starts", bar=RATE),
             ),

@@ -11,6 +11,7 @@ process, and goes first. Nobody can use a reservation, so the record does not li
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from itertools import count
 from math import inf
 from typing import NamedTuple
 
@@ -21,8 +22,11 @@ from ._model import LimitTerms
 
 SILENT_S = 10.0
 """A holder that is silent for this many seconds loses its tickets."""
-RESERVED_S = 5.0
-"""Seconds for which a permit is reserved for a called turn."""
+UNANSWERED_S = 0.25
+"""A holder that has not answered a grant for this many seconds is skipped. If it is frozen, it would collect all
+permits, and each of them would count until it loses its tickets."""
+RESERVED_S = 1.0
+"""Seconds for which a permit is reserved for a called turn, whose wake-up may have gone to a frozen process."""
 REMEMBERED_CALLS = 16384
 """The most called turns that go first even after their reservations have ended."""
 MAX_BATCH = 1024
@@ -40,6 +44,8 @@ class KnownHolder:
         is_synced: Whether no report is missing since its last full report.
         reply: The next message to it, if it needs one.
         reply_number: The number of the last message to it.
+        granted_s: When the first permit since its last report was sent.
+        skipped: Its tickets that have left their lines until its next report.
     """
 
     inbox: str
@@ -48,6 +54,8 @@ class KnownHolder:
     is_synced: bool = False
     reply: LimitGrants | None = None
     reply_number: int = 0
+    granted_s: float = inf
+    skipped: list[_KnownTicket] = field(default_factory=list["_KnownTicket"])
     waiting: dict[int, _KnownTicket | _ParkedPlace] = field(default_factory=dict[int, "_KnownTicket | _ParkedPlace"])
     permits: dict[int, _KnownTicket] = field(default_factory=dict[int, "_KnownTicket"])
 
@@ -63,12 +71,15 @@ class _KnownTicket:
     number: int
     rank: Rank
     has_started: bool = False
+    goes_first: bool = False
+    arrival: int = 0
 
 
 @dataclass(slots=True, eq=False)
 class _ParkedPlace:
     turn: int
     rank: Rank
+    arrival: int
     tickets: dict[tuple[KnownHolder, int], None] = field(default_factory=dict[tuple[KnownHolder, int], None])
 
 
@@ -76,6 +87,15 @@ class _TurnReservation(NamedTuple):
     until_s: float
     tenant: str
     waker: KnownHolder
+
+
+def _take(line: Line[_KnownTicket | _ParkedPlace], now: float) -> _KnownTicket | _ParkedPlace | None:
+    """Remove the first item of a line, and return it unless its holder is skipped."""
+    item = line.take()
+    if isinstance(item, _KnownTicket) and now >= item.holder.granted_s + UNANSWERED_S:
+        item.holder.skipped.append(item)
+        return None
+    return item
 
 
 class KeeperMachine:
@@ -96,6 +116,7 @@ class KeeperMachine:
         self._parked: dict[int, _ParkedPlace] = {}  # by turn
         self._reserved: dict[int, _TurnReservation] = {}  # by turn, with the earliest first
         self._called: dict[int, None] = {}  # the turns that go first, with the oldest first
+        self._arrivals = count()  # An item that returns to a line keeps its place within its rank.
         self._reply_count = 0
         self._entry_count = 0  # of the last record
         self.holders: dict[str, KnownHolder] = {}
@@ -115,6 +136,7 @@ class KeeperMachine:
         if report.number <= holder.number:
             return
         holder.reported_s = now
+        self._stop_skipping(holder)
         holder.is_synced = report.is_full or (holder.is_synced and report.number == holder.number + 1)
         holder.next_reply().needs_full_report = not holder.is_synced
         if report.pause_s:
@@ -132,6 +154,12 @@ class KeeperMachine:
             self._start(holder, number, now)
         for number in report.ended:
             self._end(holder, number)
+
+    def _stop_skipping(self, holder: KnownHolder) -> None:
+        holder.granted_s = inf
+        for ticket in holder.skipped:
+            (self._front if ticket.goes_first else self._line).add(ticket, ticket.rank, ticket.arrival)
+        holder.skipped.clear()
 
     def _compare(self, holder: KnownHolder, report: LimitReport, now: float) -> None:
         unstarted = set(report.unstarted)
@@ -161,16 +189,17 @@ class KeeperMachine:
             return
         rank = Rank(request.priority, request.tenant, request.sender)
         line = self._front if turn in self._called else self._line
+        arrival = next(self._arrivals)
         if request.is_parked:
             if turn not in self._parked:
-                self._parked[turn] = _ParkedPlace(turn, rank)
+                self._parked[turn] = _ParkedPlace(turn, rank, arrival)
                 if turn not in self._reserved:
-                    line.add(self._parked[turn], rank)
+                    line.add(self._parked[turn], rank, arrival)
             self._parked[turn].tickets[holder, number] = None
             holder.waiting[number] = self._parked[turn]
             return
-        holder.waiting[number] = _KnownTicket(holder, number, rank)
-        line.add(holder.waiting[number], rank)
+        holder.waiting[number] = _KnownTicket(holder, number, rank, goes_first=line is self._front, arrival=arrival)
+        line.add(holder.waiting[number], rank, arrival)
         if line is self._front:
             del self._called[turn]
             self._end_reservation(turn)
@@ -205,15 +234,19 @@ class KeeperMachine:
         self._update_tenants(now)
         left = MAX_BATCH if self._entry_count < MAX_ENTRIES else 0
         while left and self._front.is_ready and accounts.room_s() <= now:
-            self._grant(self._front.take(), now)
-            left -= 1
+            if (item := _take(self._front, now)) is not None:
+                self._grant(item, now)
+                left -= 1
         if accounts.batch_s(len(self._line)) <= now and self._line.is_ready:
             accounts.begin_batch(now)
             while left and self._line.is_ready and accounts.paced_room_s() <= now:
-                accounts.keep_pace()
-                self._grant(self._line.take(), now)
-                left -= 1
-        accounts.end_batch(now, has_waiting=self._line.is_ready)
+                if (item := _take(self._line, now)) is not None:
+                    accounts.keep_pace()
+                    self._grant(item, now)
+                    left -= 1
+            accounts.end_batch(now)
+        if not self._line.is_ready:
+            accounts.end_backlog()
 
     @property
     def due_s(self) -> float:
@@ -250,7 +283,7 @@ class KeeperMachine:
             return
         self._accounts.release(reservation.tenant, has_started=False)
         if (place := self._parked.get(turn)) is not None:  # The wake-up has failed, or its report is on the way.
-            (self._front if turn in self._called else self._line).add(place, place.rank)
+            (self._front if turn in self._called else self._line).add(place, place.rank, place.arrival)
 
     def _update_tenants(self, now: float) -> None:
         for tenant, has_room in self._accounts.tenant_changes(now):
@@ -276,6 +309,8 @@ class KeeperMachine:
             reply.previous = holder.reply_number
             reply.acknowledged = holder.number
             reply.pause_s = max(0.0, self._accounts.paused_until_s - now)
+            if any(number in holder.permits for number in reply.granted):
+                holder.granted_s = min(holder.granted_s, now)
             holder.reply_number = reply.number
             holder.reply = None
             found.append((holder.inbox, reply))

@@ -99,6 +99,20 @@ async def test_a_successor_continues_the_accounts(sim, fault, gap_s):
     assert service.longest_gap_s(after_s=3) <= gap_s
 
 
+@pytest.mark.parametrize("after_s", [3.05, 3.85, 4.65])
+@simulated
+async def test_a_frozen_holder_leaves_most_of_the_rate_to_the_others(sim, after_s):
+    service = Service()
+    web = await start(sim, handlers(service, limit(10), concurrency=32))
+    await publish(web, 200)
+    await sim.sleep(after_s)
+    sim.pause(min({"a", "b", "c"} - {await keeper_of(web)}))
+    before = len(service.starts)
+    await sim.sleep(7)
+    assert len(service.starts) - before >= 40
+    assert service.peak() == 10
+
+
 @simulated
 async def test_a_long_period_outlasts_all_copies_but_counts_the_downtime(sim):
     service = Service()

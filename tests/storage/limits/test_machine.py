@@ -20,6 +20,33 @@ def test_a_turn_is_called_again_as_soon_as_its_waker_is_gone():
     assert granted(machine, 2) == {"a": [7]}
 
 
+def requests(numbers):
+    return LimitReport(number=1, is_full=True, requests=[PermitRequest(ticket=each) for each in numbers])
+
+
+def test_reports_between_two_batches_do_not_split_the_next_batch():
+    machine = KeeperMachine(LimitTerms(rate=1000), LimitRecord(), 0, 0)
+    machine.receive("a", requests(range(1, 3000)), 0)
+    sizes, started = [], []
+    for step in range(1, 1500):
+        machine.receive("a", LimitReport(number=step + 1, started=started, ended=started), step / 1000)
+        started = granted(machine, step / 1000).get("a", [])
+        sizes += [len(started)] if started and step > 1100 else []
+    assert min(sizes) >= 35
+
+
+def test_a_frozen_holder_is_skipped_and_keeps_its_place():
+    machine = KeeperMachine(LimitTerms(rate=10), LimitRecord(), 0, 0)
+    machine.receive("a", requests(range(1, 40)), 0)
+    machine.receive("b", requests(range(1, 40)), 0)
+    first = granted(machine, 0)["a"]
+    machine.receive("a", LimitReport(number=2, started=first, ended=first), 0)
+    holders = [inbox for step in range(100, 165) for inbox, each in granted(machine, step / 100).items() for _ in each]
+    assert holders == ["a"] * 4 + ["b"] * 3
+    machine.receive("a", LimitReport(number=3), 1.7)
+    assert granted(machine, 1.75) == {"a": [15, 16]}
+
+
 def test_a_keeper_without_slots_passes_the_running_calls_on_to_its_successor():
     machine = KeeperMachine(LimitTerms(rate=5), LimitRecord(), 0, 0)
     machine.receive("a", LimitReport(number=1, is_full=True, requests=[PermitRequest(ticket=7)]), 0)
