@@ -12,6 +12,9 @@ found by its write.
 
 * It cannot rely on another node's summary of the records, because any member may write one, and omit a completed event.
 * It cannot rely on the log's deduplication, because a member can make the broker deliver the same position again.
+* The copies of an agent cannot share one record, because a compromised copy could then erase the others' claims.
+* An entry for each event that can only be created would make a single event cheaper. However, a burst would need one
+  write for each event instead of one for each batch, and the entries could expire only if the records were kept too.
 * It cannot read them with one batched direct get. That permission would let a member publish on any subject, because
   the reply repeats a stored body under a reply subject that the broker does not check.
 """
