@@ -7,6 +7,7 @@ from ..declared._descriptor_compatibility import fields_by_json_name
 from ..messaging._encoding._budget_references import Payment, PaymentFactory
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import FAILURE_TYPE, Cause, Frame, LargeMessage, as_error
+from ..messaging._pipeline._record_gate import RecordGate
 from ..messaging._requests._request_call import ON_WAIT, RequestCall
 from ..messaging._requests._resending_call import refuses_id
 from ..messaging._sites._site_streams import ContentPending
@@ -25,6 +26,7 @@ __all__ = [
     "LargeMessage",
     "Payment",
     "PaymentFactory",
+    "RecordGate",
     "RequestCall",
     "UserSpeaker",
     "as_error",

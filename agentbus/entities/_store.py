@@ -308,6 +308,8 @@ class EntityStore:
             hops = max(1, *(decode_frame(frame).hops for _, frame in events))
             await gate.wait(size, hops, STORAGE_S, len(events))
         bodies = seal_events(self._host.port, events)
+        if events:
+            await self._bus.gate.wait(self._host.port.source, STORAGE_S)
         writes: list[Write] = [
             Append(subject=each.subject, body=body) for each, body in zip(events, bodies, strict=True)
         ]

@@ -1,7 +1,8 @@
 """The bounded queue that turns a node's messages and decisions into audit records.
 
 While the queue is full, senders and handlers wait. Records of messages that cannot wait, such as replies, use a
-reserve. Records that exceed the reserve are counted by kind, and one record of kind `lost` reports these counts.
+reserve. Records that exceed the reserve are counted by kind, and one record of kind `lost` reports these counts. Their
+messages are not sent.
 
 The chunks of a streaming reply are combined into one record, and a reply's record names the sender of its request.
 """
@@ -38,7 +39,7 @@ KEPT = 8192
 LOSSES = "agentbus.lost"
 """The type of a record of kind `lost`."""
 RESERVE = 1 << 18
-"""The number of records that a full queue still accepts from messages that have already been sent or received."""
+"""The number of records that a full queue still accepts from senders and handlers that cannot wait."""
 FACTS = 600
 """The number of bytes that usually suffices for a record without its payload."""
 Taken = tuple[bytes, asyncio.Future[int] | None]
@@ -252,7 +253,7 @@ class RecordQueue:
         if keep is Keep.NOTHING:
             return False
         if not self._add(record.kind, PendingRecord(self._entry, record, payload, keep, written), reserve=reserve):
-            raise self.shut or Busy(f"{len(self)} records are waiting, because the log is behind. Try again later.")
+            raise self.refusal()
         return True
 
     def mark_gap(self) -> None:
@@ -289,6 +290,16 @@ class RecordQueue:
         all."""
         if self._answers:
             self._add_answers(self._answers.since(self.now_us() - after_s * 1e6))
+
+    def last_written(self) -> asyncio.Future[int]:
+        """Return a future for the number of the record that was just added without one."""
+        written: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._queue[-1] = self._queue[-1]._replace(written=written)
+        return written
+
+    def refusal(self) -> AgentBusError:
+        """Return the error for a record that was not accepted."""
+        return self.shut or Busy(f"{len(self)} records are waiting, because the log is behind. Try again later.")
 
     def _add_answers(self, answers: Iterable[BufferedReply]) -> None:
         for answer in answers:

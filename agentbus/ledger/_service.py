@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Collection, Generator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import ClassVar, cast
@@ -21,7 +21,7 @@ from .._concurrency._retry import OutageLog, retry
 from .._concurrency._tasks import cancel_and_wait, shielded, spawn, wait_for_event
 from .._lowlevel import Handling, bus_of, current_instance, full_name, is_from_own_node, last_save, node_local
 from .._lowlevel.decorators import Observer
-from .._lowlevel.frames import Cause, Frame
+from .._lowlevel.frames import Cause, DecisionRecord, Frame, RecordGate
 from .._lowlevel.telemetry import ProblemReporter
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop
@@ -57,8 +57,9 @@ class Ledger(Agent):
     """An agent that keeps an append-only, tamper-evident audit log of the events on its node.
 
     See docs/guides/audit-log.md. This agent is not related to the escrow ledger. The log never waits for a witness.
-    While the queue is full, `publish` and `send` wait if their message would be recorded. After a crash, the first new
-    record has the kind `Kind.LOST`.
+    An agent's messages leave the node only after the records of these messages, and of the agent's earlier decisions
+    and results, are durable. While the queue is full, `publish` and `send` wait if their message would be recorded.
+    After a crash, the first new record has the kind `Kind.LOST`.
 
     The ledger starts before the other agents in ``agents=``, and stops after them. A subclass with its own
     `@on_start` or `@lifespan` starts at its position in the list, so list it first.
@@ -138,6 +139,7 @@ class Ledger(Agent):
         self._ends: list[Callable[[], None]] = []
         self._name = ""
         self._held_types: dict[str, Callable[[], Awaitable[None]]] = {}  # The dictionary of the node's bus.
+        self._gate = RecordGate()  # The gate of the node's bus replaces it at the start.
         self._logged_lost = 0
         self._batch: Sequence[Taken] = ()  # The records that are being written.
         self._failure: Closed | None = None  # Set if an unexpected error has ended the writer.
@@ -263,7 +265,8 @@ class Ledger(Agent):
         """Return a node or behavior middleware that records received messages and their handlers' outcomes.
 
         A handler starts only after the record of its message is durable, and concurrent handlers share one sync. If the
-        record cannot be written, the handler does not run, and the message fails with an error of `append`.
+        record cannot be written, the handler does not run, and the message fails with an error of `append`. The
+        outcome is durable before the reply is sent, and before a durable event is acknowledged.
         """
 
         def wrap(handler: Handler) -> Handler:
@@ -272,14 +275,15 @@ class Ledger(Agent):
                 if ctx.me == ledger._name:
                     return await handler(message, ctx)
                 written = ledger._note_received(ctx, message)
+                if written is not None:
+                    await ledger._await_received(ctx, message, written)
                 try:
-                    if written is not None:
-                        await ledger._in_time(written)
                     reply = await handler(message, ctx)
                 except Exception as error:
-                    ledger._note_done(ctx, message, outcome=type(error).__name__)
+                    with suppress(AgentBusError):  # The handler's own error matters more, and the queue counts a loss.
+                        await ledger._note_done(ctx, message, outcome=type(error).__name__)
                     raise
-                ledger._note_done(ctx, message)
+                await ledger._note_done(ctx, message)
                 return reply
 
             return recorded
@@ -294,10 +298,24 @@ class Ledger(Agent):
         self._intake.put_received(record, message.SerializeToString(deterministic=True), written)
         return written
 
-    def _note_done(self, ctx: Context, message: Message, *, outcome: str = "") -> None:
-        if (record := self._record_of(Kind.DONE, ctx, message, outcome)) is not None:
-            with suppress(AgentBusError):  # The queue counts the loss.
-                self._intake.put(record, reserve=True)
+    async def _await_received(self, ctx: Context, message: Message, written: asyncio.Future[int]) -> None:
+        try:
+            await self._in_time(written)
+        except AgentBusError as error:  # The handler has not run, so the error need not wait for its record.
+            if (record := self._record_of(Kind.DONE, ctx, message, type(error).__name__)) is not None:
+                with suppress(AgentBusError):  # The queue counts the loss.
+                    self._intake.put(record, reserve=True)
+            raise
+
+    async def _note_done(self, ctx: Context, message: Message, *, outcome: str = "") -> None:
+        if (record := self._record_of(Kind.DONE, ctx, message, outcome)) is None:
+            return
+        self._intake.put(record, reserve=True)
+        written = self._intake.last_written()
+        if _ends_without_frame(ctx):
+            await self._in_time(written)
+        else:  # The reply waits instead of the handler, so that the reply's own record shares this sync.
+            self._gate.block((ctx.me,), written)
 
     def _record_of(self, kind: Kind, ctx: Context, message: Message, outcome: str = "") -> Record | None:
         type_name = full_name(message)
@@ -342,8 +360,9 @@ class Ledger(Agent):
         await self._cosignatures.open()
         self._ctx = ctx
         self._held_types = bus_of(ctx).held_types
+        self._gate = bus_of(ctx).gate
         if self._hear:
-            self._ends = [ctx.hear_decisions(self._intake.take_decision), ctx.hear_sent(self._hear_sent)]
+            self._ends = [ctx.hear_decisions(self._hear_decision), ctx.hear_sent(self._hear_sent)]
         self._seal_outage = OutageLog(ctx.log, "no checkpoint", "error")
         self._write_problems = WriteProblems(ctx.me)
         node_local(ctx, ProblemReporter).sources[f"{ctx.me}: write"] = self._write_problems.problems
@@ -382,16 +401,37 @@ class Ledger(Agent):
             ctx.log.error("no last checkpoint", error=str(error))
         finally:
             await self._cosignatures.close(self.config.cosign_s)
+            self._release_senders()
+            self._gate.admit_all()
         await self._store.close()
 
+    @contextmanager
+    def _holding_messages_of(self, agents: Collection[str]) -> Generator[None]:
+        """Make the further messages of `agents` wait for the records that the block adds."""
+        intake = self._intake
+        queued, lost = len(intake), intake.lost
+        yield
+        if intake.lost > lost:
+            self._gate.refuse(agents, intake.refusal())
+        elif len(intake) > queued:
+            self._gate.block(agents, intake.last_written())
+
+    def _hear_decision(self, decided: DecisionRecord) -> None:
+        with self._holding_messages_of((decided.agent,)):
+            self._intake.take_decision(decided)
+
     def _hear_sent(self, subject: str, frame: Frame) -> None:
-        self._intake.take_sent(subject, frame, but=self._name)
-        if not self._intake.has_room.is_set() and self._intake.wants(Kind.SENT, subject, frame.type):
+        intake = self._intake
+        with self._holding_messages_of({*frame.sources} or {frame.source}):
+            intake.take_sent(subject, frame, but=self._name)
+        if (intake.shut or not intake.has_room.is_set()) and intake.wants(Kind.SENT, subject, frame.type):
             self._held_types[frame.type] = self._wait_for_room
 
     async def _wait_for_room(self) -> None:
         if not await wait_for_event(self._intake.has_room, self.config.append_s):
             raise self._late()
+        if self._intake.shut:
+            raise self._intake.shut
 
     def _release_senders(self) -> None:
         self._intake.has_room.set()
@@ -436,6 +476,7 @@ class Ledger(Agent):
         intake = self._intake
         while True:
             await intake.arrived.wait()
+            await asyncio.sleep(0)  # Frames that are completed at the end of this loop iteration share the sync.
             batch = self._batch = intake.take(self.config.batch)
             if intake.has_room.is_set():
                 self._release_senders()
@@ -459,6 +500,7 @@ class Ledger(Agent):
                 if written is not None and not written.done():
                     written.set_result(index)
             intake.written()
+            self._gate.admit_all()
             if self._closing:
                 intake.arrived.set()
 
@@ -530,6 +572,12 @@ class Ledger(Agent):
             await self._sealed.wait()
             self._sealed.clear()
             await self._cosignatures.collect(ctx)
+
+
+def _ends_without_frame(ctx: Context) -> bool:
+    """Return whether a handler's result bypasses the gate, as an acknowledgement or a reply to a plain client does."""
+    inbound = Handling(ctx).inbound
+    return inbound is None or bool(inbound.foreign) or inbound.job is not None
 
 
 def _first(ctx: Context) -> str:

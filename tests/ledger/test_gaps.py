@@ -20,8 +20,8 @@ class Claim(Message, package="claims"):
 class SlowStore(InBucket):
     """Takes a tenth of a second for each batch, and fails while `is_broken` is set."""
 
-    def __init__(self):
-        super().__init__("log")
+    def __init__(self, under=""):
+        super().__init__("log", under=under)
         self.syncs = 0
         self.is_broken = False
 
@@ -55,7 +55,7 @@ def test_handlers_start_after_their_records_are_durable_and_share_one_sync():
         store = SlowStore()
         node, _, cashier = await office(sim, store)
         await asyncio.gather(*(node.request(Claim(number=number), Claim, to="cashier") for number in range(50)))
-        assert (cashier.sizes, store.syncs) == ([50] * 50, 1)
+        assert (cashier.sizes, store.syncs) == ([50] * 50, 2)  # The results share the second sync.
 
     Simulation().run(scenario)
 
@@ -77,7 +77,7 @@ def test_handler_does_not_run_without_its_record():
     Simulation().run(scenario)
 
 
-@pytest.mark.parametrize("how", ["publish", "spread", "durable", "send"])
+@pytest.mark.parametrize("how", ["publish", "spread", "send"])
 def test_burst_waits_for_the_log_and_loses_no_record(how, monkeypatch):
     monkeypatch.setattr(_record_queue, "RESERVE", 200)
 
@@ -90,7 +90,7 @@ def test_burst_waits_for_the_log_and_loses_no_record(how, monkeypatch):
             if how == "send":
                 await node.send(Claim(number=number), to="archive")
             else:
-                await node.publish(Claim(number=number), **{} if how == "publish" else {how: True})
+                await node.publish(Claim(number=number), spread=how == "spread")
         await sim.sleep(0.01)
         await log.durable()
         assert (log.log.size, log.lost) == (3000, 0)

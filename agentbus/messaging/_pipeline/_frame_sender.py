@@ -13,18 +13,20 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from threading import get_ident
 
 from ...errors import AgentBusError, NotConnected, SchemaMismatch, Unauthorized
 from ...transports._interface import FlushNotifying, FrameGuard, Transport
 from .._encoding._frames import encode_one
-from .._encoding._serialization import PLAIN, SEALED, Cause, Frame, encode_frame
+from .._encoding._serialization import FAILURE_TYPE, PLAIN, SEALED, Cause, Frame, encode_frame
 from .._encoding._user_statements import UserStatements
 from .._requests._deadline_queue import DeadlineQueue
 from .._requests._pending_calls import CallRegistry, RequestCall
 from ._batching import MessageBatch, joined
 from ._causality_log import CauseHistory
 from ._offline_reply_buffer import BufferedReplies
+from ._record_gate import RecordGate
 from ._steady_traffic import SteadyTraffic
 
 CROWDED_S = 0.02
@@ -72,6 +74,7 @@ class FrameSender:
         calls: The requests that wait for a reply.
         causes: The messages that were sent recently, and their causes.
         gathering: The batches that wait to be sent, by sender and subject.
+        gate: Holds the messages that wait for audit records.
         storing: The start time of each write that a durable handler may be waiting for, oldest first.
         crowded: Whether the last loop iteration that sent anything batched requests or replies. The first request or
             reply of the next iteration then joins a batch too, which saves a frame and its signature.
@@ -101,6 +104,7 @@ class FrameSender:
         self.users = UserStatements(guard, asyncio.get_running_loop().time)
         self.causes = CauseHistory(self.users.user)
         self.gathering: dict[tuple[str, str], MessageBatch] = {}
+        self.gate = RecordGate()
         self.storing: dict[object, float] = {}
         self.reply_end = REPLY_SUFFIX
         self._on_malformed = on_malformed
@@ -241,7 +245,7 @@ class FrameSender:
         self._sequence = number + 1
         head = (lane.type_name, lane.source, self.epoch, lane.hops, number, self.clock_us())
         calls = () if call is None else (call,)
-        if self._sealed_takers or (calls and lane.asking is None):
+        if self._sealed_takers or self.gate.blocked or (calls and lane.asking is None):
             deadlines, answers = [deadline_ms] if calls else [], [answer] if answer else []
             frame = Frame(*head, [payload], deadlines, [], answers, asking=lane.asking, declaration=lane.declaration)
             self._send(subject, frame, calls)
@@ -283,6 +287,27 @@ class FrameSender:
                     self.calls.leave(call)
                 else:
                     self.calls.add(number, call)
+        for take in self._sealed_takers:
+            take(subject, frame)
+        if not self.gate.blocked:
+            self._transmit(subject, frame, reply, calls, known)
+            return
+        send = partial(self._transmit_held, subject, frame, reply, calls, known)
+
+        def fail(error: Exception) -> None:
+            if frame.type == FAILURE_TYPE:  # Callers must learn that the audit log has stopped.
+                send()
+            else:
+                self._unsent(subject, error, calls, frame)
+
+        self.gate.hold({*frame.sources} or {frame.source}, send, fail)
+
+    def _transmit_held(self, subject: str, frame: Frame, reply: str, calls: Sequence[RequestCall], known: bool) -> None:
+        # A deadline counts from the arrival, so a request that has timed out here would get all its time again.
+        if not calls or not all(call.future.done() for call in calls):
+            self._transmit(subject, frame, reply, calls, known)
+
+    def _transmit(self, subject: str, frame: Frame, reply: str, calls: Sequence[RequestCall], known: bool) -> None:
         try:
             self.transport.send(subject, self.seal(subject, frame, reply), reply)
         except (AgentBusError, ValueError, TypeError) as raised:
@@ -290,7 +315,7 @@ class FrameSender:
             return
         counters = self.counters
         counters.frames_sent += 1
-        counters.messages_sent += count
+        counters.messages_sent += len(frame.payloads)
         if (calls or frame.answers or self._sealed_takers) and not known:
             self.causes.sent(subject, frame)
 
@@ -316,8 +341,6 @@ class FrameSender:
 
     def seal(self, subject: str, frame: Frame, reply: str = "", *, durable: bool = False) -> bytes:
         """Return the frame's bytes on the wire. Raises `Unauthorized` if the guard refuses the sender."""
-        for take in self._sealed_takers:
-            take(subject, frame)
         return self._on_wire(encode_frame(frame), subject, reply, frame.source, durable=durable)
 
     def seal_event(
@@ -331,7 +354,10 @@ class FrameSender:
     def encode_event(
         self, lane: MessageBatch, payload: bytes, cause: Cause | str, number: int, stable_id: bytes = b""
     ) -> bytes:
-        """Return the unsigned frame of one durable event. `lane` provides the type and the sender."""
+        """Return the unsigned frame of one durable event. `lane` provides the type and the sender.
+
+        Await `gate.wait` before you store the frame.
+        """
         if cause or stable_id or self._sealed_takers:
             frame = Frame(lane.type_name, lane.source, self.epoch, lane.hops, number, self.clock_us(), [payload])
             if not isinstance(cause, str):

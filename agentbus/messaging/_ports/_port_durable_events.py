@@ -164,6 +164,7 @@ class DurableEventPort(PortBase):
         any_sender = isinstance(cause, Cause) and cause.is_redelivery and cause.has_shared_id
         if bus.guard is not None and (signer := bus.shared(BatchSigner)).enabled:
             frame = bus.encode_event(lane, payload, cause, number, stable_id)
+            await bus.gate.wait(self.source, timeout_s)
             alone = bool(stable) or chosen is not None or timeout_s <= TOGETHER_S
             known = await signer.add(frame, subject, self.source, number, hurried=alone)
             if isinstance(known, Stored):
@@ -172,6 +173,7 @@ class DurableEventPort(PortBase):
                 return await chosen.store(bus, subject, known.body, timeout_s, headers)
             return await _store_again(bus, known, timeout_s, stable, headers, any_sender=any_sender)
         body = bus.seal_event(lane, payload, cause, number, stable_id)
+        await bus.gate.wait(self.source, timeout_s)
         if chosen is not None:
             return await chosen.store(bus, subject, body, timeout_s, headers)
         message_id = stable or f"{self.source}:{bus.epoch}:{number}"
@@ -354,7 +356,11 @@ class DurableEventWriter:
         Otherwise, return the future result, and the size with which the event must later leave `queue`.
         """
         sender, together, lane = self._sender, self._together, self._lane
-        if not (self._signer.enabled if together is None else together.crowded) or sender.observed:
+        if (
+            not (self._signer.enabled if together is None else together.crowded)
+            or sender.observed
+            or sender.gate.blocked
+        ):
             return None
         if get_ident() != sender.thread or not sender.loop.is_running() or not self.queue.admits():
             return None
