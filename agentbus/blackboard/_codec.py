@@ -10,6 +10,7 @@ from ..wire.v1.blackboard_pb2 import (
     BoardHandover,
     BoardNote,
     BoardRetired,
+    BoardSharedTallies,
     BoardStamp,
     BoardStatusRequest,
     BoardTally,
@@ -19,7 +20,16 @@ from ._config import MAX_NAME_BYTES
 from ._crdt import BUCKETS, MAX_LOGICAL, MAX_WHOLE, Note, Retired, Stamp, Tally, Value
 from ._model import Handover, HandoverStep, Packet, PacketKind, Status, WriterId
 
-__all__ = ["BoardGossip", "BoardStatusRequest", "StatusReply", "decode", "encode", "encode_status"]
+__all__ = [
+    "BoardGossip",
+    "BoardSharedTallies",
+    "BoardStatusRequest",
+    "BoardTally",
+    "StatusReply",
+    "decode",
+    "encode",
+    "encode_status",
+]
 
 MAX_WALL_MS = 1 << 48
 """The upper limit for timestamps, which ensures that a later timestamp always exists."""

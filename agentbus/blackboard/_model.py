@@ -27,6 +27,7 @@ class HandoverStep(IntEnum):
     DECLINE = 3
     CLAIM = 4
     GIVE = 5
+    SHARE = 6
 
 
 class WriterId(NamedTuple):

@@ -22,6 +22,7 @@ from ._crdt import Board
 from ._machine import Gossip
 from ._model import Add, Ahead, Changed, Effect, Outdone, Peers, Put, Send, Status
 from ._policy_board_access import Seat, Watch
+from ._shared_tallies import SharedTallies
 from ._writer_ids import IdReusingGossip
 
 PATIENCE_S = 0.1
@@ -57,6 +58,7 @@ class Blackboard(Agent):
 
     An id is not reused if its node crashes, is cut off while it stops, or stops within a gossip round of its
     first addition. Neither is it reused if the peer stops at the same moment, or if the round-trip time exceeds 0.9 s.
+    Once tallies fill half of their room, new boards share one id in the bucket ``blackboards``.
 
     Args:
         config: Must be equal within a team. The default is `lan()`.
@@ -155,6 +157,7 @@ class Blackboard(Agent):
         )
         self._machine = IdReusingGossip(ctx.node, ctx.epoch, config, ctx.rng, ctx.now())
         self._nodes = []
+        self._shared = SharedTallies(self._machine, ctx)
         self._capacity = CapacityMonitor(self._machine, ctx)
         node_local(ctx, ProblemReporter).sources[ctx.me] = self._capacity.problems
         # The stop hook of another agent may wait for the end of a watch.
@@ -168,6 +171,7 @@ class Blackboard(Agent):
         if machine.next_deadline() <= ctx.now():
             self._look_around(machine, ctx)
             self._capacity.check()
+            await self._shared.move_additions()
             await self._carry_out(machine.tick(ctx.now(), ctx.clock()), ctx)
 
     @on(BoardGossip, topic="{agent}.{node}", mailbox=1_024, overflow="drop_oldest")
@@ -235,6 +239,7 @@ class Blackboard(Agent):
 
     async def _hand_over(self, machine: IdReusingGossip, ctx: Context) -> None:
         self._look_around(machine, ctx)
+        await self._shared.move_additions()
         await self._carry_out(machine.flush(), ctx)
         # Membership still lists the boards that are stopping at the same time, but a request does not reach them.
         for _ in range(SUCCESSOR_ATTEMPTS):

@@ -12,8 +12,9 @@ Three rules keep the counters exact:
 2. A board continues an id only if it has exactly the final tallies of the previous writer. A checksum proves that.
 3. Until the search ends, a board's tallies stay on its node. No other node has seen them, so they can be moved.
 
-A crash or a lost packet can lose an id. That costs memory, but changes no count. Tallies have a limit of their own, so
-lost ids take no room from notes and counters.
+A crash or a lost packet can lose an id. That costs memory, but changes no count. Once tallies fill half of their room,
+a board is *crowded*, and new boards take no id. They keep withholding their tallies, and `_shared_tallies` moves the
+additions to one id that they all share.
 """
 
 from __future__ import annotations
@@ -24,13 +25,17 @@ from dataclasses import dataclass, field
 from .. import _upward as upward
 from ._config import BlackboardConfig
 from ._crdt import MAX_WHOLE, Id, Item, Tally, fingerprint
-from ._machine import SLACK, Gossip
+from ._machine import SLACK, TALLIES_PER_ENTRY, Gossip
 from ._model import Effect, Event, Handover, HandoverStep, Packet, PacketKind, Send, WriterId
 
 SEARCH_ROUNDS = 3
 """The number of gossip rounds for which a board waits for peers that do not answer its search."""
 DISCOVERY_S = 1.0
 """The seconds after its start in which a board does not give up, because it may know only other new nodes."""
+CROWDED = 0.5
+"""The share of the room for tallies beyond which new boards use the shared id."""
+SHARED = "shared:"
+"""The prefix of a shared id."""
 
 
 @dataclass(slots=True)
@@ -53,11 +58,16 @@ class IdReusingGossip(Gossip):
 
     Attributes:
         instance: Identifies this board instance. It is also the writer id, unless the board continues a spare.
+        may_share: False once the storage of the shared id has proved unusable.
+        moving: The withheld additions that are being written to the shared id.
     """
 
     def __init__(self, node: str, life: int, config: BlackboardConfig, rng: upward.Random, now: float) -> None:
         super().__init__(node, life, config, rng, now)
         self.instance = self.actor
+        self.may_share = True
+        self.moving: list[Tally] = []
+        self._shared_name = ""
         self._search: _IdSearch | None = _IdSearch()  # None once the writer id is chosen.
         self._spares: dict[str, WriterId] = {}
         self._generations: dict[str, int] = {}  # The latest generation of each id that this board has received.
@@ -86,6 +96,8 @@ class IdReusingGossip(Gossip):
     def flush(self) -> list[Effect]:
         """End the search, and send all recent changes to a few peers."""
         self._retirement.flush()
+        self.moved([])  # These additions may be in the shared id already.
+        self.may_share = False
         if not self._try_to_choose():
             self._search = None
         targets = self._rng.sample(self._others, min(self.config.fanout, len(self._others)))
@@ -104,11 +116,46 @@ class IdReusingGossip(Gossip):
             )
         return effects
 
+    # -- the shared id -------------------------------------------------------------------------------------------------
+
+    @property
+    def shared_name(self) -> str:
+        """The name of the stored record of the shared id, or an empty string if the board is not crowded.
+
+        The name is one of the board's writer ids, so a team that has lost its board does not find the old counts.
+        """
+        if not self._shared_name and self.board.tally_count >= CROWDED * TALLIES_PER_ENTRY * self.config.max_entries:
+            self._shared_name = min(item.actor for item in self.board if isinstance(item, Tally))
+        return self._shared_name
+
+    @property
+    def is_sharing(self) -> bool:
+        """Whether this board's additions go to the shared id."""
+        return self._search is not None and self.may_share and bool(self.shared_name)
+
+    def moved(self, shared: Iterable[Tally]) -> None:
+        """Replace the additions in `moving` by the tallies of the shared id, which now include them."""
+        for tally in self.moving:
+            own = self.board.get(tally.id)
+            assert isinstance(own, Tally)
+            self.board.discard(own.id)
+            if own != tally:
+                self.board.merge(Tally(own.counter, own.actor, own.plus - tally.plus, own.minus - tally.minus))
+        self.moving = []
+        for tally in shared:
+            if self.board.merge(tally):
+                self._tell(tally.id)
+
+    def _take(self, item: Item, wall: float) -> bool:
+        if self.moving and isinstance(item, Tally) and item.actor.startswith(SHARED):
+            return False  # It may include the moving additions, which would count twice. A comparison brings it again.
+        return super()._take(item, wall)
+
     # -- searching -----------------------------------------------------------------------------------------------------
 
     def _beat(self) -> Iterator[Effect]:
         self._try_to_choose()
-        search = self._search
+        search = None if self.is_sharing else self._search
         if search is not None and (self._others or self._contacted) and self.board.tallies(self.instance):
             if search.rounds < SEARCH_ROUNDS or not self._knows_team:
                 search.rounds += 1
@@ -128,7 +175,7 @@ class IdReusingGossip(Gossip):
     def _try_to_choose(self) -> bool:
         """Choose the writer id if a spare is usable or all peers have declined. Return whether that has happened."""
         search = self._search
-        if search is None or not self.board.tallies(self.instance):
+        if search is None or self.is_sharing or not self.board.tallies(self.instance):
             return False
         continued = any(self._continue(spare) for spare in self._complete_spares())
         all_declined = self._knows_team and self._others and search.declined.issuperset(self._others)
@@ -161,13 +208,19 @@ class IdReusingGossip(Gossip):
                 yield from self._answer_search(source, handover)
             case HandoverStep.OFFER | HandoverStep.DECLINE:
                 yield from self._receive_answer(source, handover.step)
+            case HandoverStep.SHARE:
+                if handover.writer is not None:
+                    self._shared_name = self._shared_name or handover.writer.actor
             case HandoverStep.GIVE:
                 if handover.writer is not None and handover.instance == self.instance:
                     self._keep(handover.writer)
 
     def _answer_search(self, source: str, handover: Handover) -> Iterator[Effect]:
         spare = next(self._complete_spares(), None)
-        if spare is None:
+        if spare is None and self.shared_name:
+            share = Handover(HandoverStep.SHARE, self.instance, WriterId(self.shared_name, 0, 0))
+            yield Send(source, self._packet(kind=PacketKind.BEAT, handover=share))
+        elif spare is None:
             yield self._step(source, HandoverStep.DECLINE)
         elif handover.step is HandoverStep.ASK:
             yield self._step(source, HandoverStep.OFFER)

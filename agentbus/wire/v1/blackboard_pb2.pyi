@@ -22,6 +22,7 @@ class BoardHandoverStep(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOARD_HANDOVER_STEP_DECLINE: _ClassVar[BoardHandoverStep]
     BOARD_HANDOVER_STEP_CLAIM: _ClassVar[BoardHandoverStep]
     BOARD_HANDOVER_STEP_GIVE: _ClassVar[BoardHandoverStep]
+    BOARD_HANDOVER_STEP_SHARE: _ClassVar[BoardHandoverStep]
 BOARD_GOSSIP_KIND_UNSPECIFIED: BoardGossipKind
 BOARD_GOSSIP_KIND_BEAT: BoardGossipKind
 BOARD_GOSSIP_KIND_BUCKETS: BoardGossipKind
@@ -33,6 +34,7 @@ BOARD_HANDOVER_STEP_OFFER: BoardHandoverStep
 BOARD_HANDOVER_STEP_DECLINE: BoardHandoverStep
 BOARD_HANDOVER_STEP_CLAIM: BoardHandoverStep
 BOARD_HANDOVER_STEP_GIVE: BoardHandoverStep
+BOARD_HANDOVER_STEP_SHARE: BoardHandoverStep
 
 class BoardStamp(_message.Message):
     __slots__ = ("wall_ms", "logical", "actor")
@@ -99,6 +101,23 @@ class BoardHandover(_message.Message):
     generation: int
     checksum: int
     def __init__(self, step: _Optional[_Union[BoardHandoverStep, str]] = ..., instance: _Optional[str] = ..., actor: _Optional[str] = ..., generation: _Optional[int] = ..., checksum: _Optional[int] = ...) -> None: ...
+
+class BoardSharedTallies(_message.Message):
+    __slots__ = ("actor", "tallies", "writes")
+    class WritesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    ACTOR_FIELD_NUMBER: _ClassVar[int]
+    TALLIES_FIELD_NUMBER: _ClassVar[int]
+    WRITES_FIELD_NUMBER: _ClassVar[int]
+    actor: str
+    tallies: _containers.RepeatedCompositeFieldContainer[BoardTally]
+    writes: _containers.ScalarMap[str, int]
+    def __init__(self, actor: _Optional[str] = ..., tallies: _Optional[_Iterable[_Union[BoardTally, _Mapping]]] = ..., writes: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class BoardGossip(_message.Message):
     __slots__ = ("kind", "source", "life", "notes", "tallies", "root", "sums", "opened", "have", "want", "ahead_ms", "handover", "retired")

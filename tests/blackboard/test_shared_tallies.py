@@ -1,0 +1,115 @@
+"""Crashes do not fill a board, and the counters stay exact."""
+
+from __future__ import annotations
+
+import pytest
+
+from agentbus.blackboard import Blackboard, BlackboardConfig
+from agentbus.blackboard._crdt import Tally
+from agentbus.errors import StorageFailed
+from agentbus.membership import Membership
+from agentbus.storage import Bucket
+from agentbus.testing import Simulation
+
+CONFIG = BlackboardConfig(max_entries=2)
+"""Has room for 64 tallies, so that 16 writers of two counters crowd a board."""
+
+
+async def start(sim: Simulation, name: str) -> Blackboard:
+    board = Blackboard(CONFIG)
+    await sim.node(name, agents={"members": Membership(), "sales": board})
+    return board
+
+
+def sell(board: Blackboard) -> None:
+    board.seat().add("sold")
+    board.seat().add("stock", -1)
+
+
+async def crowded(sim: Simulation, name: str = "keeper") -> Blackboard:
+    """Start a board on which 16 crashed nodes have each sold once."""
+    keeper = await start(sim, name)
+    for number in range(16):
+        keeper.board.merge(Tally("sold", f"{name}-{number}@1", 1, 0))
+        keeper.board.merge(Tally("stock", f"{name}-{number}@1", 0, 1))
+    return keeper
+
+
+def counts(sales: int) -> dict[str, int]:
+    return {"sold": sales, "stock": -sales}
+
+
+@pytest.mark.parametrize(("end", "signed"), [("crash", False), ("crash", True), ("stop", False)])
+def test_further_nodes_add_no_tallies_to_a_crowded_board(end: str, signed: bool) -> None:
+    async def scenario(sim: Simulation) -> None:
+        keeper = await crowded(sim)
+        for number in range(3 if signed else 18):
+            board = await start(sim, f"shop-{number}")
+            sell(board)
+            for _ in range(30):  # A killed node would lose an addition that it has not sent.
+                if keeper.seat().counts()["sold"] == 17 + number * (1 if end == "crash" else 2):
+                    break
+                await sim.sleep(0.5)
+            if end == "crash":
+                sim.crash(f"shop-{number}")
+            else:
+                sell(board)
+                await sim.stop(f"shop-{number}")
+            await sim.sleep(1)
+            assert keeper.seat().counts() == counts(16 + (number + 1) * (1 if end == "crash" else 2))
+        assert keeper.status().tallies == 34
+
+    Simulation(1, signed=signed).run(scenario)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_shared_counts_are_exact_despite_splits_and_undecided_writes(seed: int) -> None:
+    async def scenario(sim: Simulation) -> None:
+        keeper = await crowded(sim)
+        boards = {name: await start(sim, name) for name in ("anna", "bert", "cleo")}
+        await sim.sleep(5)
+        for board in boards.values():
+            sell(board)
+        sim.storage_faults(late_write=0.2, undecided=0.2, stale_read=0.3, delay_s=(0.5, 3.0))
+        for step in range(60):
+            sell(boards[sim.rng.choice(list(boards))])
+            if step % 20 == 5:
+                sim.disconnect("bert")
+            elif step % 20 == 15:
+                sim.reconnect("bert")
+            for _ in range(5):
+                await sim.sleep(0.1)
+                assert max(board.seat().counts()["sold"] for board in boards.values()) <= 20 + step
+        sim.storage_faults()
+        await sim.sleep(30)
+        for board in (keeper, *boards.values()):
+            assert (board.seat().counts(), board.status().tallies) == (counts(79), 34)
+
+    Simulation(seed).run(scenario)
+
+
+def test_board_that_was_lost_does_not_find_its_old_shared_counts() -> None:
+    async def scenario(sim: Simulation) -> None:
+        for name in ("first", "second"):
+            keeper = await crowded(sim, name)
+            sell(keeper)
+            await sim.sleep(3)
+            assert keeper.seat().counts() == counts(17)
+            sim.crash(name)
+
+    Simulation(1).run(scenario)
+
+
+def test_board_without_storage_takes_tallies_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(*_: object, **__: object) -> None:
+        raise StorageFailed("the server has no JetStream")
+
+    async def scenario(sim: Simulation) -> None:
+        keeper = await crowded(sim)
+        board = await start(sim, "shop")
+        monkeypatch.setattr(Bucket, "open", refuse)
+        sell(board)
+        await sim.sleep(20)
+        assert keeper.seat().counts() == counts(17)
+
+    Simulation(1).run(scenario)
