@@ -130,7 +130,7 @@ class Federation:
         name: the learners' `Learner.federation`.
         enough: how many updates a round needs. At least this many learners are drawn, and a round with fewer intact
             updates, including those that the rule excludes, is repeated. With `noise`, it only sets how many must be
-            online.
+            online. By default, the run fails if more than half of the online learners fail or miss the deadline.
         sample: the fraction of the learners that is drawn at random for each round.
         grace_s: ends a round this many seconds after `enough` learners have answered, which omits the data of slower
             learners. By default, a round waits for all online learners until its deadline.
@@ -270,7 +270,7 @@ class Federation:
 
         Raises:
             TooFewReplies: within `deadline_s`, no learners or fewer than `enough` were online or delivered a usable
-                update.
+                update. Without `enough`, it is also raised if most online learners have failed.
             ConfigurationError: an argument is invalid, the saved run differs from this program, or secure aggregation
                 cannot compute an exact result.
             Busy: `restart` is set, and another coordinator is at work.

@@ -1,7 +1,8 @@
 """The coordinator's work with its learners: draw them, repeat a failed attempt, evaluate, and recover lost weights.
 
 A single event must not end a run. When an attempt at a round fails, the next attempt therefore leaves out the learners
-that caused the failure and gets a new deadline. A round fails only if too few other learners remain.
+that caused the failure and gets a new deadline. A round fails only if too few other learners remain: fewer than
+`enough`, or by default fewer than half of the learners that are online.
 """
 
 from __future__ import annotations
@@ -98,6 +99,7 @@ class Participants:
         self._asker = asker
         self._loop = asyncio.get_running_loop()
         self._failures = Counter[str]()
+        self._failing: dict[str, str] = {}  # the learners whose last training gave no update, with the reason
         self.there: list[str] = []
         self.announcements = roster.announcements
         roster.idle = asker.idle
@@ -163,7 +165,9 @@ class Participants:
             if found.thawed:  # the same learners repeat the round, and reuse their training
                 model, ends_s = relayout(found.thawed), self._loop.time() + deadline_s
                 continue
+            self._note_failures(found)
             if found.vector is not None and not self._all_fail(found):
+                self._check_majority(number)
                 return found
             names, news = None, {name: why for name, why in found.left_out.items() if why and name not in failed}
             failed |= {name: why for name, why in found.left_out.items() if why}
@@ -230,6 +234,28 @@ class Participants:
             return False
         self._failures.update(name for name, outcome in found.outcomes.items() if outcome != DIED)
         return all(self._failures[name] >= FAILURES for name in self.there)
+
+    def _note_failures(self, found: RoundResult) -> None:
+        """Remember who has failed, because a sampled round hears from only some learners."""
+        for name, outcome in found.outcomes.items():
+            is_slow = outcome == LATE and self._settings.waits_for_all and not self._was_lost({name: outcome})
+            if is_slow or (outcome not in ("", COUNTED, LATE, DIED) and name not in found.excluded):
+                self._failing[name] = found.details.get(name, outcome)
+            else:
+                self._failing.pop(name, None)
+
+    def _check_majority(self, number: int) -> None:
+        """Raise `TooFewReplies` if most learners fail, unless the program has said how many are enough.
+
+        The round is not repeated, because a second sum of secure aggregation could be subtracted from the first.
+        """
+        failing = [f"{name}: {self._failing[name]}" for name in self.there if name in self._failing]
+        if self._settings.terms.enough is None and 2 * len(failing) > len(self.there):
+            raise TooFewReplies(
+                f"round {number} of federation {self._settings.name!r}: {len(failing)} of {len(self.there)} learners "
+                f"gave no update, so the model would lack most of the data ({'; '.join(failing)}). Fix these learners, "
+                "raise deadline_s if they are late, or pass enough= to train without them"
+            )
 
     def _was_lost(self, outcomes: Mapping[str, str]) -> bool:
         """Return whether a learner was late although it did not compute, so that a message must have been lost."""

@@ -62,6 +62,7 @@ class RoundResult:
         failure: why there are no new weights, unless the learners' own outcomes explain it.
         thawed: the positions of frozen arrays that training has changed. The round must then be repeated.
         reports: the metrics of each counted learner.
+        excluded: the learners whose intact updates the aggregation rule has left out.
     """
 
     vector: Vector | None
@@ -71,6 +72,7 @@ class RoundResult:
     failure: str = ""
     thawed: Collection[int] = ()
     reports: Mapping[str, Mapping[str, float]] = field(default_factory=dict[str, Mapping[str, float]])
+    excluded: Collection[str] = ()
 
     @property
     def left_out(self) -> dict[str, str]:
@@ -161,9 +163,10 @@ class PlainCollector:
             answers.outcomes[name] = REFUSED
             answers.details[name] = why
             del answers.replies[name]
+        excluded = set(names) - answers.replies.keys()
         reports = _reports(answers.replies)
         metrics = medians(reports, begun.keys) if is_robust(self._rule) else means(answers.replies)
-        return RoundResult(vector, answers.outcomes, metrics, answers.details, reports=reports)
+        return RoundResult(vector, answers.outcomes, metrics, answers.details, reports=reports, excluded=excluded)
 
     def _read(self, answer: LearnerAnswer, begun: RoundInput) -> Vector | list[int] | str:
         """Return the vector of a reply, the frozen arrays that the learner has changed, or what is wrong."""

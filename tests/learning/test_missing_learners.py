@@ -6,7 +6,9 @@ from math import isnan, nan
 import numpy as np
 import pytest
 
+from agentbus.errors import TooFewReplies
 from agentbus.learning import Federation, Update, clipped, masks, median, multi_krum, trimmed_mean
+from agentbus.learning._aggregation_rules import Combined
 from agentbus.learning._missing_learners import MissingLearners
 from agentbus.learning._robust_metrics import medians
 
@@ -194,3 +196,48 @@ def test_learner_whose_training_fails_is_named_once():
 
 def test_evaluation_without_samples_covers_nobody():
     assert first_round({"a": Reports(1, {"loss": 1.0, "samples": 0})}).coverage == 0
+
+
+def mostly(odd="", takes_s=0.01):
+    return {"a": Adds(1), "b": Adds(1), **{name: Adds(9, odd, takes_s) for name in "cde"}}
+
+
+@pytest.mark.parametrize(
+    ("learners", "options"),
+    [
+        ({"odd": "raise"}, {}),
+        ({"odd": "nan"}, {"rule": median()}),
+        ({"odd": "raise"}, {"sample": 0.2}),
+        ({"odd": "raise"}, {"privacy": masks(2)}),
+        ({"takes_s": 30}, {"deadline_s": 10}),
+    ],
+)
+def test_run_fails_if_most_learners_give_no_update(learners, options):
+    async def work(sim, node):
+        with pytest.raises(TooFewReplies, match=r"3 of 5 learners gave no update.*c: .*enough="):
+            await numbers(Federation(node, START, name="toys", **options), 20)
+
+    simulate(mostly(**learners), work)
+
+
+@pytest.mark.parametrize(
+    ("learners", "options"),
+    [({"odd": "raise"}, {"enough": 2}), ({"takes_s": 30}, {"grace_s": 1, "deadline_s": 10})],
+)
+def test_program_may_ask_for_a_model_from_a_minority(learners, options):
+    async def work(sim, node):
+        assert await numbers(Federation(node, START, name="toys", **options), 2) == [1, 2]
+
+    simulate(mostly(**learners), work)
+
+
+def test_updates_that_the_rule_excludes_are_no_failures():
+    def first_only(updates, samples, at):
+        return Combined(updates[0], dict.fromkeys(range(1, len(updates)), "not the first"))
+
+    first_only.single = True
+
+    async def work(sim, node):
+        assert await numbers(Federation(node, START, name="toys", rule=first_only), 2) == [1, 2]
+
+    simulate(mostly(), work)

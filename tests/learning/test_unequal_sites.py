@@ -141,7 +141,7 @@ def test_saved_run_keeps_its_columns_and_classes():
             await numbers(Federation(node, start([1, 2])), 3)
         for name in "ab":
             await sim.node(name, agents=[site(SWAPPED)])
-        return [done.counted async for done in Federation(node, start()).rounds(3)]
+        return [done.counted async for done in Federation(node, start(), enough=1).rounds(3)]
 
     logged = []
     assert simulate({"c": site()}, work, logged=logged) == [("c",), ("c",)]
