@@ -7,7 +7,7 @@ import pytest
 
 from agentbus.errors import Unauthorized
 from agentbus.messaging._sites._config_syntax import config_text, parse_config
-from agentbus.transports.nats._local_passwords import find_password, password_file, store_password
+from agentbus.transports.nats._local_passwords import find_passwords, password_file, store_password
 from agentbus.transports.nats._transport import NatsTransport
 from bench._harness.site_network import PATIENCE_S, SiteNetwork
 
@@ -87,6 +87,25 @@ async def test_folder_without_passwords_keeps_working_and_an_update_adds_them(tm
 
 
 @pytest.mark.slow
+async def test_second_hub_on_the_same_port_takes_no_password_from_the_first(tmp_path):
+    async with SiteNetwork(tmp_path / "shops", sites=()) as network:
+        url = address(network, "hub")
+        port = url.rpartition(":")[2]
+        for folder in ("second", "third"):
+            await network.command("site", "init", tmp_path / folder, "--hub", "127.0.0.1:7422", "--port", port)
+            await connect(url)
+        second = parse_config((path := tmp_path / "second/hub/server.conf").read_text(), path)["authorization"]
+        assert second["password"] not in network.url("hub")
+        edit_config(network, "hub", authorization=second)
+        await restart(network, "hub")
+        await connect(url)
+        edit_config(network, "hub", authorization={**second, "password": "of another account"})
+        await restart(network, "hub")
+        with pytest.raises(Unauthorized, match="AGENTBUS_URL"):
+            await connect(url)
+
+
+@pytest.mark.slow
 async def test_operators_own_login_at_the_hub_is_kept(tmp_path):
     async with SiteNetwork(tmp_path / "shops", sites=()) as network:
         edit_config(network, "hub", authorization={"user": "ada", "password": "her own"})
@@ -122,4 +141,4 @@ async def test_hub_is_created_although_the_home_folder_is_not_writable(tmp_path,
 def test_stored_password_is_only_for_its_server_on_this_machine(name, port, own, peer, found):
     store_password("north@hub", 4222, "secret")
     password_file("folder", 4222).mkdir()
-    assert find_password(name, port, own_address=own, peer_address=peer) == found
+    assert find_passwords(name, port, own_address=own, peer_address=peer) == found.split()

@@ -30,7 +30,7 @@ from nats.aio.transport import TcpTransport
 from ...errors import ConfigurationError, NotConnected, Unauthorized
 from ._broker_url import Endpoint, EndpointServer
 from ._connection import ConnectionOwner, NatsConnection
-from ._local_passwords import USER, find_password
+from ._local_passwords import USER, find_passwords
 from ._protocol_parser import SubscriptionLookup
 
 MAX_BYTES = 1 << 20
@@ -98,10 +98,16 @@ check_client(importlib.metadata.version("nats-py"))
 
 
 class _Handshake(Client):
-    """A nats-py client that only connects. Its background tasks are disabled."""
+    """A nats-py client that only connects. Its background tasks are disabled.
 
-    def __init__(self, server: EndpointServer) -> None:
+    Attributes:
+        local_passwords: The number of passwords that this user has stored for the server, once it has asked for one.
+    """
+
+    def __init__(self, server: EndpointServer, refused: int = 0) -> None:
         super().__init__()
+        self.local_passwords = 0
+        self._refused = refused  # The number of those passwords that the server has already refused.
         self._server = server
         self._anonymous = False
 
@@ -202,8 +208,10 @@ class _Handshake(Client):
         if own is None or peer is None:
             raise _closed(self._server.where)
         name = str(self._server_info.get("server_name", ""))
-        if password := find_password(name, self._server.port, own_address=own[0], peer_address=peer[0]):
-            self.options.update(user=USER, password=password)
+        passwords = find_passwords(name, self._server.port, own_address=own[0], peer_address=peer[0])
+        self.local_passwords = len(passwords)
+        if self._refused < len(passwords):
+            self.options.update(user=USER, password=passwords[self._refused])
 
 
 class _ClientConnection(NatsConnection):
@@ -239,7 +247,27 @@ async def open_link(
         Unauthorized: The credentials were rejected, or cannot be read.
         ConfigurationError: A package that these credentials need is missing.
     """
-    client = _Handshake(server)
+    refused = 0
+    while True:
+        client = _Handshake(server, refused)
+        try:
+            return await _shake_hands(client, server, endpoint, interests, owner, name, context, timeout_s)
+        except Unauthorized:
+            refused += 1
+            if refused >= client.local_passwords:
+                raise
+
+
+async def _shake_hands(
+    client: _Handshake,
+    server: EndpointServer,
+    endpoint: Endpoint,
+    interests: SubscriptionLookup,
+    owner: ConnectionOwner,
+    name: str,
+    context: ssl.SSLContext | None,
+    timeout_s: float,
+) -> NatsConnection:
     done = False
     try:
         async with asyncio.timeout(timeout_s):
