@@ -45,7 +45,7 @@ MOST_BYTES = 32 << 20
 MOST = 100
 """Maximum number of attachments of one question."""
 FETCH_S = 20.0
-"""Seconds that an earlier image has to arrive before a note replaces it."""
+"""Seconds that an earlier image has to arrive before the turn fails."""
 REMOVED_S = 30 * 86400.0
 """Seconds for which a node that was not running can learn of a removal."""
 MISSING = "[An image was attached here. It is not available.]"
@@ -160,10 +160,7 @@ class Attachments:
                 async with asyncio.timeout(FETCH_S), self._ctx.content.open(cid) as file:
                     content = await file.read(_HEADER + LARGEST)
             except (AgentBusError, OSError) as error:  # a TimeoutError is an OSError
-                raise ContentNotFound(
-                    f"an image of this session cannot be fetched ({type(error).__name__}). Start the node that has "
-                    "received the image, or use another session"
-                ) from error
+                raise self._missing(cid, error) from error
             self._data[cid] = None
             if content.startswith(_MAGIC):
                 self._remember(cid, content)
@@ -172,6 +169,16 @@ class Attachments:
                 except (AgentBusError, OSError) as error:
                     self._ctx.log.warning("this node cannot keep a copy of an image", cid=cid, error=repr(error))
         return self._data[cid]
+
+    def _missing(self, cid: str, error: Exception) -> ContentNotFound:
+        known = self._archive.files.images.get(cid)
+        size = f" of {known.size:,} bytes" if known and known.size else ""
+        return ContentNotFound(
+            f"an image of this session cannot be fetched ({type(error).__name__}), so the history is incomplete. Start "
+            f"the node that has received the image. If that node's store is lost, attach the same file{size} to your "
+            "next question, which restores the image. Without that file, start a new chat, or delete the session with "
+            "`agentbus session rm`"
+        )
 
     async def _keep(self, content: bytes, root: Cid | None = None) -> str:
         """Makes this node's store hold the content for as long as the session lasts."""

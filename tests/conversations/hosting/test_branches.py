@@ -16,7 +16,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import interrupt
 
 from agentbus import Node
-from agentbus.conversations import Ask, Budget, Hosted, Part, ScriptedServer
+from agentbus.conversations import Ask, Attachment, Budget, Hosted, Part, ScriptedServer
 from agentbus.conversations.sessions import _image_attachments, delete_session
 from agentbus.conversations.sessions._chat_tree import ENDS
 from agentbus.errors import AgentBusError, BudgetExceeded
@@ -150,10 +150,14 @@ async def test_large_tool_result_drops_no_turn(framework, kind, monkeypatch):
         (file,) = (await head_of(node)).files
         assert (file.size == len(SCREENSHOT)) == (kind == "image")
         if kind == "image":
-            monkeypatch.setattr(_image_attachments, "FETCH_S", 0.01)
             _image_attachments._remove(node.content._station.store(), [file.id])
-            with pytest.raises(AgentBusError, match="an image of this session cannot be fetched"):
-                await say(node, "And without the image?")
+            with monkeypatch.context() as patch:
+                patch.setattr(_image_attachments, "FETCH_S", 0.01)
+                with pytest.raises(AgentBusError, match="an image of this session cannot be fetched"):
+                    await say(node, "And without the image?")
+            await say(node, "Here it is", attachments=[Attachment(media_type="image/png", data=SCREENSHOT)])
+            await say(node, "Who am I?")
+            assert requests[-1].startswith(requests[2][:-1])
 
 
 @every_framework

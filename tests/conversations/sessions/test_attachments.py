@@ -10,7 +10,7 @@ from agentbus import Agent, Node, rpc
 from agentbus.content._add import Addition
 from agentbus.content.store import Tree
 from agentbus.conversations import Ask, Attachment, Model, Part, delete_session
-from agentbus.conversations.sessions import list_sessions, read_session
+from agentbus.conversations.sessions import _image_attachments, list_sessions, read_session
 from agentbus.conversations.sessions._image_attachments import LARGEST, MISSING
 from agentbus.errors import ContentNotFound, ModelRefused, NotRecorded, PayloadTooLarge, SchemaMismatch, Unauthorized
 from bench._harness.realm_servers import World
@@ -85,14 +85,23 @@ async def test_image_is_removed_when_its_question_is_refused_or_dropped():
         assert held(chat.ctx) == []
 
 
-@pytest.mark.slow
-async def test_image_that_is_gone_fails_the_turn():
+@pytest.mark.parametrize("remedy", ["attach", "delete"])
+async def test_image_that_is_gone_fails_each_turn_until_a_remedy_of_the_error_is_used(remedy, monkeypatch):
     async with chatting(in_order()) as chat:
         await chat.ask("What is this?", attachments=[IMAGE])
         await chat.ctx.content.remove((await chat.stored())[0].images[0].cid)
-        with pytest.raises(ContentNotFound, match="an image of this session cannot be fetched"):
-            await chat.ask("Sure?")
+        with monkeypatch.context() as patch:
+            patch.setattr(_image_attachments, "FETCH_S", 0.01)
+            for _ in range(2):
+                with pytest.raises(ContentNotFound, match=f"cannot be fetched.*the same file of {len(PNG):,} bytes"):
+                    await chat.ask("Sure?")
         assert await chat.texts() == ["What is this?", "fine"]
+        if remedy == "attach":
+            await chat.ask("Here it is again", attachments=[IMAGE])
+        else:
+            await delete_session(chat.ctx.transport, chat.ctx.realm, "desk", "anna")
+        await chat.ask("Sure?")
+        assert chat.sent[0] == (QUESTION if remedy == "attach" else "Sure?")
 
 
 async def test_earlier_images_are_left_out_for_a_server_that_takes_one():
