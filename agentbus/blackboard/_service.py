@@ -58,7 +58,7 @@ class Blackboard(Agent):
 
     An id is not reused if its node crashes, is cut off while it stops, or stops within a gossip round of its
     first addition. Neither is it reused if the peer stops at the same moment, or if the round-trip time exceeds 0.9 s.
-    Once tallies fill half of their room, new boards share one id in the bucket ``blackboards``.
+    Once tallies fill half of their room, new boards share one id in the bucket ``checkpoints``.
 
     Args:
         config: Must be equal within a team. The default is `lan()`.

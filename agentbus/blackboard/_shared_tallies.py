@@ -16,6 +16,7 @@ from hashlib import blake2b
 
 from google.protobuf.message import DecodeError
 
+from .._lowlevel import site_of
 from .._lowlevel.storage import UnconfirmedBucket
 from .._support._storage_defaults import default
 from ..agents._handler_context import Context
@@ -25,8 +26,9 @@ from ._codec import BoardSharedTallies, BoardTally
 from ._crdt import MAX_WHOLE, Tally
 from ._writer_ids import SHARED, IdReusingGossip
 
-BUCKET = "blackboards"
-BUCKET_BYTES = default(16 << 20)
+BUCKET = "checkpoints"
+"""Every realm with identities has this bucket, in which an agent may write the keys below its name."""
+BUCKET_BYTES = default(256 << 20)
 EXPIRY_S = 30 * 86_400
 """Seconds after its last write at which a record is deleted. A later board starts a new record, with a new id."""
 WAIT_S = 1.0
@@ -77,8 +79,10 @@ class SharedTallies:
     async def _write(self) -> None:
         machine, ctx = self._machine, self._ctx
         if self._bucket is None:
-            self._bucket = await UnconfirmedBucket.open(ctx, BUCKET, max_bytes=BUCKET_BYTES)
-        key = f"{ctx.me}.{blake2b(machine.shared_name.encode(), digest_size=8).hexdigest()}"
+            self._bucket = await UnconfirmedBucket.open(
+                ctx, BUCKET, max_bytes=BUCKET_BYTES, site=site_of(ctx.transport)
+            )
+        key = f"{ctx.me}.tallies.{blake2b(machine.shared_name.encode(), digest_size=8).hexdigest()}"
         entry = await self._bucket.get(key)  # If it is stale, the write conflicts.
         record = BoardSharedTallies.FromString(entry.value) if entry else BoardSharedTallies()
         record.actor = record.actor or f"{SHARED}{ctx.rng.getrandbits(64):x}"

@@ -10,6 +10,8 @@ from agentbus.errors import StorageFailed
 from agentbus.membership import Membership
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation
+from bench._harness.realm_servers import World
+from bench._harness.waiting import until
 
 CONFIG = BlackboardConfig(max_entries=2)
 """Has room for 64 tallies, so that 16 writers of two counters crowd a board."""
@@ -27,12 +29,16 @@ def sell(board: Blackboard) -> None:
 
 
 async def crowded(sim: Simulation, name: str = "keeper") -> Blackboard:
-    """Start a board on which 16 crashed nodes have each sold once."""
     keeper = await start(sim, name)
-    for number in range(16):
-        keeper.board.merge(Tally("sold", f"{name}-{number}@1", 1, 0))
-        keeper.board.merge(Tally("stock", f"{name}-{number}@1", 0, 1))
+    crowd(keeper, name)
     return keeper
+
+
+def crowd(board: Blackboard, name: str) -> None:
+    """Add the tallies of 16 crashed nodes that have each sold once."""
+    for number in range(16):
+        board.board.merge(Tally("sold", f"{name}-{number}@1", 1, 0))
+        board.board.merge(Tally("stock", f"{name}-{number}@1", 0, 1))
 
 
 def counts(sales: int) -> dict[str, int]:
@@ -113,3 +119,21 @@ def test_board_without_storage_takes_tallies_of_its_own(monkeypatch: pytest.Monk
         assert keeper.seat().counts() == counts(17)
 
     Simulation(1).run(scenario)
+
+
+@pytest.mark.slow
+async def test_realm_with_identities_needs_no_declaration_for_the_shared_id(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path / "home"))
+    world = World(tmp_path)
+    world.start(1)
+    board = Blackboard(CONFIG)
+    try:
+        agents = {"members": Membership(), "sales": board}
+        async with world.enroller(), world.node("shop", agents, names=tuple(agents)):
+            crowd(board, "old")
+            for sales in (17, 18):
+                sell(board)
+                await until(lambda: not board.board.tallies(board.machine.actor))
+                assert (board.seat().counts(), board.status().tallies) == (counts(sales), 34)
+    finally:
+        world.stop()
