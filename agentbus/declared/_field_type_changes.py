@@ -3,9 +3,10 @@
 The number of a field depends only on its name, so ``price: int`` and ``price: float`` share a number. protobuf treats
 a value with the wrong wire type as an unknown field, and the field reads as zero.
 
-Parsing therefore has two steps. A message without unknown fields is returned at once. Otherwise its bytes are compared
-with the descriptor: a number is converted between `int` and `float` if that is exact, and any other conflict raises an
-error. The conversion rewrites the bytes, so that the old value does not travel on as an unknown field.
+Parsing therefore has two steps. A message is returned at once unless an unknown field has a declared number. Otherwise
+its bytes are compared with the descriptor: a number is converted between `int` and `float` if that is exact, and any
+other conflict raises an error. The conversion rewrites the bytes, so that the old value does not travel on as an
+unknown field.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ from collections.abc import Container, Iterator
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor as Field
-from google.protobuf.internal import api_implementation
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from ..errors import SchemaMismatch
 from ._descriptor_compatibility import TIMESTAMP, is_repeated
+from ._merged_view import MergedView, UnknownFields
 
 _VARINT, _FIXED64, LENGTH, _GROUP, _FIXED32 = 0, 1, 2, 3, 5
 _WIRE_TYPES: dict[int, int] = {
@@ -37,8 +38,6 @@ _STORED_AS = {
     LENGTH: "a string, bytes, a list or a message",
     _FIXED32: "a 32-bit number",
 }
-_KEEPS_UNKNOWN_FIELDS = api_implementation.Type() != "python"
-"""The pure Python protobuf replaces a map's value of the wrong type with zero while it parses."""
 _warned: set[str] = set()
 
 
@@ -51,19 +50,21 @@ def check_when_parsing(kind: Any, *, nested: bool) -> None:
     # Take protobuf's own methods now. On an instance, each would pass through the Python hooks of `_field_access`,
     # which cost more than the parsing itself.
     new, initialize, merge = kind.__new__, kind.__init__, kind.MergeFromString
-    byte_size, discard_unknown_fields = kind.ByteSize, kind.DiscardUnknownFields
+    view = MergedView(kind.DESCRIPTOR)
 
     def from_string(data: bytes) -> Message:
         message = new(kind)
         initialize(message)
-        size = merge(message, data)
-        if nested:
-            # Comparing sizes is protobuf's quickest way to find unknown fields at any depth.
-            if _KEEPS_UNKNOWN_FIELDS or byte_size(message) == size:
-                discard_unknown_fields(message)
-                if byte_size(message) == size:
-                    return message
-        elif not (unknown := UnknownFieldSet(message)) or not _has_any(kind.DESCRIPTOR, unknown):
+        merge(message, data)
+        if not nested and not ((own := UnknownFieldSet(message)) and _has_any(kind.DESCRIPTOR, own)):
+            return message
+        if not (unknown := view.unknown_fields(data)):
+            return message
+        for each in unknown:
+            if each.path != kind.DESCRIPTOR.full_name and not each.has_declared and not _is_conflict(each):
+                _warn_of_empty_message(each.descriptor.full_name, each.path)
+        if not any(map(_is_conflict, unknown)):
+            view.accept(unknown)
             return message
         message.Clear()
         merge(message, _converted(kind.DESCRIPTOR, bytes(data), kind.DESCRIPTOR.full_name))
@@ -87,21 +88,26 @@ def _has_any(descriptor: Any, unknown: Any) -> bool:
     return any(each.field_number in descriptor.fields_by_number for each in unknown)
 
 
+def _is_conflict(unknown: UnknownFields) -> bool:
+    declared = unknown.descriptor.fields_by_number
+    return _never_gains_fields(unknown.descriptor) or any(number in declared for number in unknown.wire_types)
+
+
+def _never_gains_fields(descriptor: Any) -> bool:
+    return descriptor.full_name == TIMESTAMP or descriptor.GetOptions().map_entry
+
+
 def _converted(descriptor: Any, data: bytes, path: str) -> bytes:
     """Return the bytes of a message with every value in the wire type of its field. Raises `ChangedType`."""
     pieces: list[bytes] = []
-    recognized = False
     for number, wire_type, value, whole in wire_fields(data):
         field = descriptor.fields_by_number.get(number)
         if field is None:
-            if descriptor.full_name == TIMESTAMP or descriptor.GetOptions().map_entry:  # these never gain fields
+            if _never_gains_fields(descriptor):
                 raise _conflict(path, "another kind of message or a string")
             pieces.append(whole)
         else:
-            recognized = True
             pieces.append(_converted_field(field, wire_type, value, f"{path}.{field.name}") or whole)
-    if pieces and not recognized and path != descriptor.full_name:
-        _warn_of_empty_message(descriptor.full_name, path)
     return b"".join(pieces)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import cProfile
 import os
 import pickle
 import subprocess
@@ -12,6 +13,8 @@ import pytest
 from google.protobuf.message import DecodeError
 
 from agentbus import Message, Time, from_dict, to_dict
+from agentbus.declared._field_type_changes import varint
+from agentbus.declared._merged_view import MAX_ADDED
 from agentbus.errors import SchemaMismatch
 
 _versions = count()
@@ -106,3 +109,87 @@ def test_the_pure_python_protobuf_converts_too():
     environment = os.environ | {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
     done = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=False)
     assert done.stdout == "1.0\n2.0\n", done.stderr
+
+
+def rows_of(shape, **annotations):
+    """The annotation of a field that holds rows, and a function that builds the field's value from a list of rows."""
+    row = declare(name=str, **annotations)
+    return {
+        "list": (list[row], lambda rows: rows),
+        "map": (dict[str, row], lambda rows: {str(index): each for index, each in enumerate(rows)}),
+        "deep": (list[declare(row=row | None)], lambda rows: [{"row": each} for each in rows]),
+    }[shape]
+
+
+def calls_to_parse(kind, data):
+    for _ in range(2):
+        kind.FromString(data)
+    profile = cProfile.Profile()
+    profile.runcall(kind.FromString, data)
+    return sum(entry.callcount for entry in profile.getstats())
+
+
+@pytest.mark.parametrize("shape", ["list", "map", "deep"])
+def test_an_added_field_costs_no_python_call_for_each_row(shape, caplog):
+    newer, value = rows_of(shape, sizes=list[int], note=str)
+    kind = declare(item=str, price=rows_of(shape, sizes=list[int])[0])
+    row = {"name": "a", "sizes": [1, 2], "note": "x"}
+    few, many = (stored(newer, value([row] * size)) for size in (2, 200))
+    assert calls_to_parse(kind, many) == calls_to_parse(kind, few)
+    forwarded = kind.FromString(many).SerializeToString()
+    assert to_dict(declare(item=str, price=newer).FromString(forwarded))["price"] == value([row] * 200)
+    assert not caplog.records
+
+
+@pytest.mark.parametrize("shape", ["list", "map", "deep"])
+@pytest.mark.parametrize("position", [0, 1, 2])
+def test_one_changed_value_is_found_among_added_fields(shape, position):
+    newer, value = rows_of(shape, cents=int, note=str)
+    data = stored(newer, value([{"name": "a", "note": "x", "cents": 12 * (at == position)} for at in range(3)]))
+    kind = declare(item=str, price=rows_of(shape, cents=str)[0])
+    for _ in range(2):  # The second time, the receiver knows the added field.
+        with pytest.raises(SchemaMismatch, match=r"\.cents was written as an integer"):
+            kind.FromString(data)
+        kind.FromString(stored(newer, value([{"name": "a", "note": "x"}])))
+    converted = to_dict(declare(item=str, price=rows_of(shape, cents=float)[0]).FromString(data))
+    assert converted["price"] == value([{"name": "a", "cents": 12.0 * (at == position)} for at in range(3)])
+
+
+@pytest.mark.parametrize("shape", ["list", "map", "deep"])
+def test_rows_of_another_type_are_reported(shape, caplog):
+    newer, value = rows_of(shape, cents=int)
+    declare(item=str, price=rows_of(shape)[0]).FromString(stored(newer, value([{"cents": 1}, {"cents": 2}])))
+    (record,) = caplog.records
+    assert "holds data, but none of the fields" in record.getMessage()
+
+
+def test_an_added_field_of_one_type_does_not_hide_a_change_in_another_type():
+    kind = declare(cents=str, row=declare(name=str))
+    sender = declare(cents=int, row=declare(name=str, cents=int))
+    kind.FromString(from_dict(sender, {"row": {"name": "a", "cents": 1}}).SerializeToString())
+    with pytest.raises(SchemaMismatch, match=r"Order\.cents was written as an integer"):
+        kind.FromString(sender(cents=1).SerializeToString())
+
+
+def test_any_unknown_field_is_kept_but_only_a_limited_number_is_remembered():
+    kind = declare(item=str, at=Time)
+    reserved, group, other_wire_type = varint(19_000 << 3) + b"\x01", b"\x0b\x0c", b"\x0a\x00"
+    numbered = [varint(number << 3) + b"\x01" for number in range(1, MAX_ADDED + 2)]
+    for data in (reserved, group, b"".join(numbered[:-1]), other_wire_type, numbered[-1]) * 2:
+        assert kind.FromString(data).SerializeToString() == data
+    assert calls_to_parse(kind, numbered[-2]) < calls_to_parse(kind, numbered[-1])
+
+
+class Tree(Message, package="changed.before"):
+    children: list[Tree]
+    size: int
+
+
+def test_a_change_is_found_in_a_type_that_contains_itself():
+    data = from_dict(Tree, {"children": [{}, {"children": [{"size": 3}]}]}).SerializeToString()
+
+    class Branch(Message, package="changed.after"):
+        children: list[Branch]
+        size: float
+
+    assert Branch.FromString(data).children[1].children[0].size == 3.0
