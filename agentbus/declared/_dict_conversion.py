@@ -10,11 +10,13 @@ import dataclasses
 import reprlib
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from datetime import datetime, timedelta
 from enum import Enum
+from functools import lru_cache
 from math import isfinite
 from numbers import Real
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from google.protobuf import json_format
 from google.protobuf.message import Message
@@ -24,19 +26,18 @@ from ..errors import DefinitionError, SchemaMismatch, meant
 from ._descriptor_compatibility import (
     OWN_JSON_FORM,
     TIMESTAMP,
-    fields_by_json_name,
+    extensions_of,
     is_repeated,
     is_wrapper,
     map_fields,
 )
-from ._scalar_conversion import as_string, map_key, scalar, timestamp, unexpected
+from ._scalar_conversion import are_plain, as_string, map_key, scalar, timestamp, unexpected
 
 _EXACT = 2**53
 """Every integer up to this size is a float."""
 MAX_DEPTH = 64
 """Levels of nested messages. The limit also ends a value that contains itself."""
 _TOO_DEEP = f"the value is nested more than {MAX_DEPTH} levels deep."
-_VALUE = "google.protobuf.Value"
 
 
 def from_dict[M: Message](kind: type[M], value: object, *, ignore_unknown: bool = False) -> M:
@@ -61,18 +62,90 @@ def from_dict[M: Message](kind: type[M], value: object, *, ignore_unknown: bool 
     given = cast("object", kind)
     if not (isinstance(given, type) and issubclass(given, Message) and getattr(given, "DESCRIPTOR", None)):
         raise DefinitionError(f"from_dict takes a message class first, but it received {reprlib.repr(kind)}.")
-    message = kind()
-    _MessageBuilder(ignore_unknown).fill(message, value, message.DESCRIPTOR.name, 0)
-    return message
+    return MessageBuilder(ignore_unknown).build(kind, value)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class _MessageBuilder:
-    """Fills a message recursively, and adds the path of the field to each error."""
+class _Slot(NamedTuple):
+    """What the builder needs to know about a field. Asking the descriptor for each value would be slow.
 
-    ignore_unknown: bool
+    Attributes:
+        group: Equal for the fields of one oneof.
+        type_name: The full name of a singular field's message or enum.
+        entry: The key and the value of a map.
+        is_single: Whether the field is a singular scalar that has an attribute.
+    """
 
-    def fill(self, message: Any, value: Any, path: str, depth: int) -> None:
+    field: Any
+    name: str
+    group: str
+    type_name: str
+    entry: tuple[Any, Any] | None
+    is_single: bool
+
+
+def _slot(field: Any) -> _Slot:
+    named = None if is_repeated(field) else field.message_type or field.enum_type
+    is_single = not (is_repeated(field) or field.message_type or field.is_extension)
+    group = (field.containing_oneof or field).full_name
+    return _Slot(field, field.name, group, named.full_name if named else "", map_fields(field), is_single)
+
+
+@lru_cache(maxsize=4096)
+def _slots(descriptor: Any) -> dict[str, _Slot]:
+    """The fields of a message by both of their names. Extensions are missing, because an import can add some."""
+    slots = [_slot(field) for field in descriptor.fields]
+    return {each.field.json_name: each for each in slots} | {each.name: each for each in slots}
+
+
+class MessageBuilder:
+    """Fills a message recursively, and adds the path of the field to each error.
+
+    A subclass can narrow the accepted values by overriding the public methods. They raise `ValueError`.
+    """
+
+    containers = "a dictionary, a pydantic model or a dataclass"
+    """The values that a message can be built from, as an error names them."""
+    null_types = frozenset({"google.protobuf.Value"})
+    """For a field of these types, None is a value. It leaves any other field unset."""
+
+    def __init__(self, ignore_unknown: bool = False) -> None:
+        self._ignore_unknown = ignore_unknown
+
+    def build[M: Message](self, kind: type[M], value: object) -> M:
+        """Raises `SchemaMismatch`."""
+        message = kind()
+        self._fill(message, value, message.DESCRIPTOR.name, 0)
+        return message
+
+    def scalar(self, field: Any, value: Any) -> Any:
+        """Convert one value. A list of values for which `are_plain` holds does not pass here."""
+        return scalar(field, value)
+
+    def map_key(self, field: Any, key: Any) -> Any:
+        return map_key(field, key)
+
+    def has_own_form(self, descriptor: Any, value: Any) -> bool:
+        """Whether the value is in a well-known type's own JSON form, and not a dictionary of the type's fields."""
+        if descriptor.name in ("Struct", "Value") or not isinstance(value, Mapping):
+            return descriptor.full_name in OWN_JSON_FORM or is_wrapper(descriptor)
+        return descriptor.full_name == "google.protobuf.Any" and "type_url" not in value
+
+    def fill_well_known(self, message: Any, value: Any) -> None:
+        descriptor = message.DESCRIPTOR
+        if is_wrapper(descriptor):
+            message.value = self.scalar(descriptor.fields_by_name["value"], value)
+        elif descriptor.full_name != TIMESTAMP:
+            if isinstance(value, timedelta) and descriptor.name == "Duration":
+                message.FromTimedelta(value)
+            else:
+                json_format.ParseDict(_json_value(value, 0), message)
+        elif isinstance(value, datetime | str):
+            # The message may come from another descriptor pool, which `CopyFrom` refuses.
+            message.ParseFromString(timestamp(value).SerializeToString())
+        else:
+            raise unexpected("a datetime or a string such as '2026-01-31T12:00:00Z'", value)
+
+    def _fill(self, message: Any, value: Any, path: str, depth: int) -> None:
         """Set the message to the value. `path` says where the message is, for errors."""
         descriptor = message.DESCRIPTOR
         try:
@@ -80,64 +153,86 @@ class _MessageBuilder:
                 raise ValueError(_TOO_DEEP)
             if isinstance(value, Message) and value.DESCRIPTOR.full_name == descriptor.full_name:
                 message.MergeFromString(value.SerializePartialToString())
-            elif _has_own_form(descriptor, value):
-                _fill_well_known(message, value)
+            elif self.has_own_form(descriptor, value):
+                self.fill_well_known(message, value)
             elif (members := _members(value)) is not None:
                 self._fill_fields(message, members, path, depth)
             else:
-                raise unexpected("a dictionary, a pydantic model or a dataclass", value)
+                raise unexpected(self.containers, value)
         except (ValueError, TypeError, OverflowError, json_format.Error) as error:
             raise SchemaMismatch(f"{path}: {error}") from None
 
     def _fill_fields(self, message: Any, members: Mapping[Any, Any], path: str, depth: int) -> None:
-        fields = message.DESCRIPTOR.fields
-        by_key = fields_by_json_name(message.DESCRIPTOR) | {field.name: field for field in fields}
+        descriptor = message.DESCRIPTOR
+        slots = _slots(descriptor)
         used: dict[str, str] = {}
         for key, item in members.items():
-            field = by_key.get(key)
-            if field is None:
-                if self.ignore_unknown:
-                    continue
-                hint = meant(str(key)[:200], (each.name for each in fields))
-                raise ValueError(f"the message has no field {str(key)[:200]!r}{hint or '.'}")
-            if item is None and (is_repeated(field) or getattr(field.message_type, "full_name", "") != _VALUE):
+            slot = slots.get(key) or self._extension(descriptor, key)
+            if slot is None or (item is None and slot.type_name not in self.null_types):
                 continue
-            other = used.setdefault((field.containing_oneof or field).full_name, key)
+            other = used.setdefault(slot.group, key)
             if other != key:
                 raise ValueError(f"{other!r} and {key!r} cannot both be set. Remove one of them.")
-            self._fill_field(message, field, item, f"{path}.{field.name}", depth + 1)
+            try:
+                if slot.is_single:
+                    setattr(message, slot.name, self.scalar(slot.field, item))
+                else:
+                    self._fill_field(message, slot, item, f"{path}.{slot.name}", depth + 1)
+            except (ValueError, TypeError) as error:
+                raise SchemaMismatch(f"{path}.{slot.name}: {error}") from None
 
-    def _fill_field(self, message: Any, field: Any, value: Any, path: str, depth: int) -> None:
+    def _extension(self, descriptor: Any, key: Any) -> _Slot | None:
+        """Look up a key that names no ordinary field. Returns None if the key is to be ignored."""
+        if extension := extensions_of(descriptor).get(key):
+            return _slot(extension)
+        if self._ignore_unknown:
+            return None
+        hint = meant(str(key)[:200], (each.name for each in descriptor.fields))
+        raise ValueError(f"the message has no field {str(key)[:200]!r}{hint or '.'}")
+
+    def _fill_field(self, message: Any, slot: _Slot, value: Any, path: str, depth: int) -> None:
+        field = slot.field
         # A declared class returns None for an optional message that is not set, so its own getter is bypassed.
         base: Any = cast("object", message).__class__.__mro__[1]
-        target = message.Extensions[field] if field.is_extension else base.__getattribute__(message, field.name)
-        at = path
-        try:
-            if entry := map_fields(field):
-                if (members := _members(value)) is None:
-                    raise unexpected("a dictionary", value)
-                for key, item in members.items():
-                    at = f"{path}[{reprlib.repr(key)}]"
-                    if entry[1].message_type is None:
-                        target[map_key(entry[0], key)] = scalar(entry[1], item)
-                    else:
-                        self.fill(target[map_key(entry[0], key)], item, at, depth)
-            elif is_repeated(field):
-                for index, item in enumerate(_items(value)):
-                    at = f"{path}[{index}]"
-                    if field.message_type is None:
-                        target.append(scalar(field, item))
-                    else:
-                        self.fill(target.add(), item, at, depth)
-            elif field.message_type is not None:
-                target.SetInParent()
-                self.fill(target, value, path, depth)
-            elif field.is_extension:
-                message.Extensions[field] = scalar(field, value)
-            else:
-                setattr(message, field.name, scalar(field, value))
-        except (ValueError, TypeError) as error:
-            raise SchemaMismatch(f"{at}: {error}") from None
+        target = message.Extensions[field] if field.is_extension else base.__getattribute__(message, slot.name)
+        if slot.entry:
+            self._fill_map(target, slot.entry, value, path, depth)
+        elif is_repeated(field):
+            self._fill_list(target, field, _items(value), path, depth)
+        elif field.message_type is not None:
+            target.SetInParent()
+            self._fill(target, value, path, depth)
+        else:
+            message.Extensions[field] = self.scalar(field, value)
+
+    def _fill_map(self, target: Any, entry: tuple[Any, Any], value: Any, path: str, depth: int) -> None:
+        if (members := _members(value)) is None:
+            raise unexpected("a dictionary", value)
+        keys, values = entry
+        for key, item in members.items():
+            try:
+                if values.message_type is None:
+                    target[self.map_key(keys, key)] = self.scalar(values, item)
+                else:
+                    self._fill(target[self.map_key(keys, key)], item, f"{path}[{reprlib.repr(key)}]", depth)
+            except (ValueError, TypeError) as error:
+                raise SchemaMismatch(f"{path}[{reprlib.repr(key)}]: {error}") from None
+
+    def _fill_list(self, target: Any, field: Any, items: list[Any], path: str, depth: int) -> None:
+        if field.message_type is not None:
+            for index, item in enumerate(items):
+                self._fill(target.add(), item, f"{path}[{index}]", depth)
+            return
+        if are_plain(field, items):
+            with suppress(ValueError, TypeError):  # protobuf does not say which item it has refused.
+                target.extend(items)
+                return
+            del target[:]
+        for index, item in enumerate(items):
+            try:
+                target.append(self.scalar(field, item))
+            except (ValueError, TypeError) as error:
+                raise SchemaMismatch(f"{path}[{index}]: {error}") from None
 
 
 def _members(value: Any) -> Mapping[Any, Any] | None:
@@ -155,33 +250,12 @@ def _members(value: Any) -> Mapping[Any, Any] | None:
     return dict(value) if callable(getattr(value, "keys", None)) else None
 
 
-def _items(value: Any) -> Iterable[Any]:
+def _items(value: Any) -> list[Any]:
+    if getattr(getattr(value, "dtype", None), "kind", None) in ("i", "u", "f") and hasattr(value, "tolist"):
+        value = value.tolist()  # The items of a numpy array are not Python's own numbers.
     if isinstance(value, str | bytes | Mapping) or not isinstance(value, Iterable):
         raise unexpected("a list", cast("object", value))
-    return cast("Iterable[Any]", value)
-
-
-def _has_own_form(descriptor: Any, value: Any) -> bool:
-    """Whether the value is in a well-known type's own JSON form, and not a dictionary of the type's fields."""
-    if descriptor.name in ("Struct", "Value") or not isinstance(value, Mapping):
-        return descriptor.full_name in OWN_JSON_FORM or is_wrapper(descriptor)
-    return descriptor.full_name == "google.protobuf.Any" and "type_url" not in value
-
-
-def _fill_well_known(message: Any, value: Any) -> None:
-    descriptor = message.DESCRIPTOR
-    if is_wrapper(descriptor):
-        message.value = scalar(descriptor.fields_by_name["value"], value)
-    elif descriptor.full_name != TIMESTAMP:
-        if isinstance(value, timedelta) and descriptor.name == "Duration":
-            message.FromTimedelta(value)
-        else:
-            json_format.ParseDict(_json_value(value, 0), message)
-    elif isinstance(value, datetime | str):
-        # The message may come from another descriptor pool, which `CopyFrom` refuses.
-        message.ParseFromString(timestamp(value).SerializeToString())
-    else:
-        raise unexpected("a datetime or a string such as '2026-01-31T12:00:00Z'", value)
+    return list(cast("Iterable[Any]", value))
 
 
 def _json_value(value: Any, depth: int) -> Any:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import reprlib
+import sys
 from base64 import b64decode
 from contextlib import suppress
 from datetime import UTC, date, datetime, time
@@ -19,6 +20,7 @@ from pathlib import PurePath
 from typing import Any
 from uuid import UUID
 
+from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from ..errors import meant
@@ -30,7 +32,18 @@ _TIME = re.compile(
     re.ASCII | re.IGNORECASE,
 )
 _SHOWN_MEMBERS = 20
-_FLOAT_MAX = 3.4028235e38
+FLOAT_MAX = {Field.CPPTYPE_FLOAT: 3.4028234663852886e38, Field.CPPTYPE_DOUBLE: sys.float_info.max}
+_PRINTED_FLOAT_MAX = 3.4028235e38
+"""The largest 32-bit float as `to_dict` returns it."""
+_INTEGERS: set[type] = {int}
+_PLAIN_TYPES: dict[int, set[type]] = {
+    Field.TYPE_FLOAT: {float, int},
+    Field.TYPE_DOUBLE: {float, int},
+    Field.TYPE_BOOL: {bool},
+    Field.TYPE_STRING: {str},
+    Field.TYPE_BYTES: {bytes},
+    Field.TYPE_ENUM: set(),
+}
 
 
 def scalar(field: Any, value: Any) -> Any:
@@ -50,6 +63,15 @@ def scalar(field: Any, value: Any) -> Any:
     bits = 32 if field.cpp_type in (field.CPPTYPE_INT32, field.CPPTYPE_UINT32) else 64
     lowest = 0 if field.cpp_type in (field.CPPTYPE_UINT32, field.CPPTYPE_UINT64) else -(2 ** (bits - 1))
     return _integer(value, lowest, lowest + 2**bits - 1)
+
+
+def are_plain(field: Any, values: list[Any]) -> bool:
+    """Whether `scalar` would change none of the values, so that protobuf can check and store them all at once."""
+    if not set(map(type, values)) <= _PLAIN_TYPES.get(field.type, _INTEGERS):
+        return False
+    # protobuf would turn a number that is too large into infinity.
+    largest = FLOAT_MAX.get(field.cpp_type)
+    return largest is None or all(map(largest.__ge__, map(abs, values)))
 
 
 def map_key(field: Any, key: Any) -> Any:
@@ -104,18 +126,20 @@ def _bool(value: Any) -> bool:
 
 
 def _float(value: Any, *, single: bool) -> float:
-    if isinstance(value, bool) or not isinstance(value, Real | Decimal | str):
+    if isinstance(value, bool) or not isinstance(value, (float, int, str, Decimal, Real)):
         raise unexpected("a number", value)
     try:
         number = float(value)
     except ValueError, OverflowError:
         raise unexpected("a number", value) from None
-    if single and _FLOAT_MAX < abs(number) < float("inf"):
+    if single and _PRINTED_FLOAT_MAX < abs(number) < float("inf"):
         raise ValueError(f"{number} is too large for a 32-bit float.")
     return number
 
 
 def _integer(value: Any, lowest: int, highest: int) -> int:
+    if type(value) is int and lowest <= value <= highest:
+        return value
     if isinstance(value, bool) or not isinstance(value, Real | Decimal | str):
         raise unexpected("an integer", value)
     try:
@@ -132,7 +156,7 @@ def _integer(value: Any, lowest: int, highest: int) -> int:
 def _member(kind: Any, value: Any) -> int:
     """The number of an enum's member. A Python enum is matched by its name first, and then by its value."""
     for given in (value.name, value.value) if isinstance(value, Enum) else (value,):
-        if isinstance(given, str) and given in kind.values_by_name:
+        if isinstance(given, str) and given.isascii() and given in kind.values_by_name:
             return kind.values_by_name[given].number
     plain = value.value if isinstance(value, Enum) else value
     with suppress(ValueError):

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
-from functools import lru_cache
-from typing import Any
 
 from google.protobuf import json_format
 from google.protobuf.message import Message
-from jsonschema import Draft202012Validator
 
 from ..errors import HandlerFailed, SchemaMismatch
-from ._json_schema import Schema, SchemaSet
+from ._json_schema import Schema
+from ._request_json import RequestBuilder
 
 INLINE_BYTES = 16 << 10
 """Larger bodies are parsed in a thread, so that other clients do not wait."""
@@ -40,26 +38,14 @@ async def parse_body(kind: type[Message], body: bytes) -> Message:
     return await asyncio.to_thread(_parse, kind, body) if len(body) > INLINE_BYTES else _parse(kind, body)
 
 
-@lru_cache(maxsize=1024)
-def _validator(kind: type[Message]) -> Any:
-    schemas = SchemaSet("", request=True, aliases=True)
-    root = schemas.message(kind.DESCRIPTOR)
-    return Draft202012Validator({**root, "components": {"schemas": schemas.components}})
-
-
 def _parse(kind: type[Message], body: bytes) -> Message:
-    """Protobuf's parser alone would guess: it reads ``true`` as 1.0, and skips characters that are not base64."""
     try:
-        data = json.loads(body or b"{}")
-        if wrong := next(_validator(kind).iter_errors(data), None):
-            problem = f"{wrong.json_path}: {wrong.message}"
-        else:
-            message = json_format.ParseDict(data, kind(), descriptor_pool=kind.DESCRIPTOR.file.pool)  # pyright: ignore[reportArgumentType]
-            if message.IsInitialized():
-                return message
-            problem = "a required field is missing"
-    except (json_format.Error, ValueError, TypeError, OverflowError, RecursionError) as error:
-        problem = " ".join(str(error).split())
+        message = RequestBuilder().build(kind, json.loads(body or b"{}"))
+        if message.IsInitialized():
+            return message
+        problem = "a required field is missing"
+    except (SchemaMismatch, ValueError, RecursionError) as error:
+        problem = " ".join(str(error).split()).removesuffix(".")
     raise SchemaMismatch(f"the body is not a {kind.DESCRIPTOR.full_name} in JSON ({problem[:500]}). See /openapi.json")
 
 

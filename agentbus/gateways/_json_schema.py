@@ -6,25 +6,25 @@ reads numbers and null. So each message has one schema for requests and another 
 
 from __future__ import annotations
 
-import sys
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor as Field
 
+from .._lowlevel.conversion import FLOAT_MAX
 from .._lowlevel.frames import fields_by_json_name
 from ..conversations.sessions._image_attachments import MEDIA_TYPES
 
 Schema = dict[str, Any]
 
-_FLOAT_MAX = {Field.CPPTYPE_FLOAT: 3.4028234663852886e38, Field.CPPTYPE_DOUBLE: sys.float_info.max}
+NOT_FINITE = ("NaN", "Infinity", "-Infinity")
 _INTEGER_RANGES = {
     Field.CPPTYPE_INT32: (-(2**31), 2**31 - 1),
     Field.CPPTYPE_UINT32: (0, 2**32 - 1),
     Field.CPPTYPE_INT64: (-(2**63), 2**63 - 1),
     Field.CPPTYPE_UINT64: (0, 2**64 - 1),
 }
-_BASE64 = "^([A-Za-z0-9+/_-]{4})*([A-Za-z0-9+/_-]{2}(==)?|[A-Za-z0-9+/_-]{3}=?)?$"
-_WELL_KNOWN: dict[str, Schema] = {
+BASE64 = "^([A-Za-z0-9+/_-]{4})*([A-Za-z0-9+/_-]{2}(==)?|[A-Za-z0-9+/_-]{3}=?)?$"
+WELL_KNOWN: dict[str, Schema] = {
     "google.protobuf.Any": {"type": "object", "properties": {"@type": {"type": "string"}}},
     "google.protobuf.Duration": {"type": "string", "pattern": r"^-?[0-9]{1,11}(\.[0-9]{1,9})?s$"},
     "google.protobuf.FieldMask": {"type": "string", "pattern": "^[A-Za-z0-9.,]*$"},
@@ -43,11 +43,11 @@ _HISTORY_RULES: dict[str, Schema] = {
         "required": ["mediaType", "data"],
         "properties": {
             "mediaType": {"type": "string", "enum": list(MEDIA_TYPES)},
-            "data": {"type": "string", "contentEncoding": "base64", "pattern": _BASE64, "minLength": 2},
+            "data": {"type": "string", "contentEncoding": "base64", "pattern": BASE64, "minLength": 2},
         },
     },
 }
-"""Describes what `check_history` accepts. The gateway's own validator leaves these rules to that function."""
+"""Describes what `check_history` accepts. `RequestBuilder` leaves these rules to that function."""
 
 
 class SchemaSet:
@@ -56,16 +56,15 @@ class SchemaSet:
     Args:
         prefix: The start of the components' names. Two agents may have different versions of one type.
         request: Describe what is read instead of what is written.
-        aliases: Also list each field under its name in the ``.proto`` file.
     """
 
-    def __init__(self, prefix: str, *, request: bool, aliases: bool = False) -> None:
+    def __init__(self, prefix: str, *, request: bool) -> None:
         self.components: dict[str, Schema] = {}
-        self._prefix, self._request, self._aliases = prefix, request, aliases
+        self._prefix, self._request = prefix, request
 
     def message(self, descriptor: Any) -> Schema:
-        if descriptor.full_name in _WELL_KNOWN:
-            return _WELL_KNOWN[descriptor.full_name]
+        if descriptor.full_name in WELL_KNOWN:
+            return WELL_KNOWN[descriptor.full_name]
         if descriptor.file.name == "google/protobuf/wrappers.proto":
             return self._value(descriptor.fields[0])
         name = f"{self._prefix}.{descriptor.full_name}{'-Input' if self._request else ''}"
@@ -78,8 +77,6 @@ class SchemaSet:
         properties: Schema = {}
         for key, field in fields_by_json_name(descriptor).items():
             properties[key] = _or_null(self._field(field)) if self._request else self._field(field)
-            if self._aliases and not field.is_extension:
-                properties.setdefault(field.name, properties[key])
         schema: Schema = {"type": "object", "title": descriptor.name, "properties": properties}
         exclusive = {
             field.json_name: {"properties": {other.json_name: {"type": "null"} for other in others}}
@@ -89,7 +86,7 @@ class SchemaSet:
         }
         if self._request:
             schema |= {"additionalProperties": False} | ({"dependentSchemas": exclusive} if exclusive else {})
-            if not self._aliases and (rules := _HISTORY_RULES.get(descriptor.full_name)):
+            if rules := _HISTORY_RULES.get(descriptor.full_name):
                 schema |= {**rules, "properties": properties | rules["properties"]}
         return schema
 
@@ -118,11 +115,11 @@ class SchemaSet:
                 return number
             text = {"type": "string", "pattern": _integer_pattern(low, high)}
             return {"anyOf": [number, text]} if self._request else text
-        if kind in _FLOAT_MAX:
-            limits = {"minimum": -_FLOAT_MAX[kind], "maximum": _FLOAT_MAX[kind]} if self._request else {}
-            return {"anyOf": [{"type": "number", **limits}, {"enum": ["NaN", "Infinity", "-Infinity"]}]}
+        if kind in FLOAT_MAX:
+            limits = {"minimum": -FLOAT_MAX[kind], "maximum": FLOAT_MAX[kind]} if self._request else {}
+            return {"anyOf": [{"type": "number", **limits}, {"enum": list(NOT_FINITE)}]}
         if field.type == Field.TYPE_BYTES:
-            return {"type": "string", "contentEncoding": "base64", "pattern": _BASE64}
+            return {"type": "string", "contentEncoding": "base64", "pattern": BASE64}
         return {"type": "boolean" if kind == Field.CPPTYPE_BOOL else "string"}
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import cProfile
 import json
 import math
 import os
@@ -270,3 +271,52 @@ def test_from_dict_reads_the_boolean_of_a_sqlite_row(gift):
         database.row_factory = sqlite3.Row
         row = database.execute("SELECT ? AS gift", [gift]).fetchone()
     assert from_dict(Order, row).gift is gift
+
+
+class Series(Message, package="dicts"):
+    floats: list[float] = field(default_factory=list)
+    integers: list[int] = field(default_factory=list)
+    flags: list[bool] = field(default_factory=list)
+    words: list[str] = field(default_factory=list)
+
+
+@pytest.mark.parametrize(
+    ("name", "items"),
+    [
+        ("floats", [0.5, 2]),
+        ("integers", [-1, 2]),
+        ("flags", [True]),
+        ("words", ["a"]),
+        ("floats", np.array([0.5], np.float32)),
+        ("integers", np.array([7], np.uint8)),
+    ],
+)
+def test_a_list_of_plain_values_costs_no_python_call_for_each_item(name, items):
+    def calls(size):
+        many, profile = np.tile(items, size) if isinstance(items, np.ndarray) else items * size, cProfile.Profile()
+        assert list(getattr(profile.runcall(from_dict, Series, {name: many}), name)) == list(many)
+        return sum(entry.callcount for entry in profile.getstats())
+
+    assert calls(500) < calls(1) + 100
+
+
+@pytest.mark.parametrize(
+    ("name", "items"),
+    [
+        ("floats", [0.5, True]),
+        ("floats", [0.5, 10**400]),
+        ("integers", [1, 2**63]),
+        ("integers", [1, 1.5]),
+        ("integers", np.array([1, 1.5])),
+        ("flags", [True, 2]),
+        ("words", ["a", "\ud800"]),
+    ],
+)
+def test_the_error_for_a_list_names_the_item(name, items):
+    with pytest.raises(SchemaMismatch, match=rf"Series\.{name}\[1\]: "):
+        from_dict(Series, {name: items})
+
+
+def test_a_list_may_mix_plain_and_other_values():
+    series = from_dict(Series, {"floats": iter([1, math.inf, "2.5", Decimal(3)])})
+    assert list(series.floats) == [1, math.inf, 2.5, 3]
