@@ -14,8 +14,6 @@ import os
 
 from ..errors import ConfigurationError, UnknownScheme
 from ._interface import Transport
-from .embedded import EmbeddedTransport
-from .memory import MemoryBroker, MemoryTransport
 from .nats import NatsTransport
 
 ENVIRONMENT = "AGENTBUS_URL"
@@ -37,6 +35,8 @@ def open_transport(url: str | None, *, name: str) -> Transport:
     scheme, separator, rest = url.partition("://")
     match scheme if separator else "":
         case "memory":
+            from .memory import MemoryBroker, MemoryTransport
+
             try:
                 broker = MemoryBroker.named(rest)
             except RuntimeError:
@@ -44,6 +44,8 @@ def open_transport(url: str | None, *, name: str) -> Transport:
                 raise ConfigurationError(text) from None
             return MemoryTransport(broker, name=name)
         case "embedded":
+            from .embedded import EmbeddedTransport
+
             return EmbeddedTransport(rest, name=name)
         case "nats" | "tls":
             return NatsTransport(url, name=name)

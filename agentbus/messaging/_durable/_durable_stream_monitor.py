@@ -8,7 +8,7 @@ from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from math import inf
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
 from structlog.typing import FilteringBoundLogger
 
@@ -26,7 +26,9 @@ from ._room_requests import request_room
 from ._seen_horizon import SeenTrimmer
 from ._stream_growth import FULL_BYTES, GROW_AT_BYTES, StreamGrowth, is_overrun, lend_more
 from ._trimming._copies import layout_of
-from ._trimming._trimmer import Trimmer
+
+if TYPE_CHECKING:
+    from ._trimming._trimmer import Trimmer
 
 LOOK_S, CROWDED_S = 10.0, 1.0
 """Seconds between two checks, usually and soon after a stream was above its mark."""
@@ -157,6 +159,8 @@ class StreamMonitor:
                 self._gate.refresh(await cast("Inspecting", self._transport).stream_state(self._streams.written))
 
     def _trimmer(self, place: Placement | None) -> Trimmer:
+        from ._trimming._trimmer import Trimmer
+
         if place not in self._trimmers:
             is_own = place == self._streams.place
             transport = self._transport if place is None else in_domain(self._transport, place.domain)

@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
 from functools import partial
+from typing import TYPE_CHECKING
 
 from ...transports._interface import ConsumerSpec, Inspecting, Transport, last_confirmed
 from ...transports._stream_specs import DetailedPosition
-from ._durable_worker import DurableWorker
+
+if TYPE_CHECKING:
+    from ._durable_worker import DurableWorker
 
 STALL_S = 0.5
 """The event loop has stalled if a callback that is due twice in this time has not run."""

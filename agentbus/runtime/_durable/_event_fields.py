@@ -35,8 +35,8 @@ from ...messaging._encoding._serialization import full_name
 from ...transports._interface import StoredMessage
 from ...transports._unguessable_ids import unguessable_id
 from ._codec import AgentHandlers, EventFields
-from ._durable_worker import DurableWorker
 from ._field_history import can_change, with_declaration
+from ._worker_check import is_durable_worker
 
 START_S = 1.0
 """How long a start waits for the records, which are then stored in the background."""
@@ -65,7 +65,7 @@ def durable_handlers(host: AgentView) -> list[DurableHandler]:
     handlers: list[DurableHandler] = []
     for spec in host.behaviors.on:
         worker, method = host.worker_of(spec), methods.get(spec.name)
-        if isinstance(worker, DurableWorker) and (method or not full_name(spec.type).startswith("agentbus.wire.")):
+        if is_durable_worker(worker) and (method or not full_name(spec.type).startswith("agentbus.wire.")):
             consumer = consumer_name(worker.durable, full_name(spec.type))
             handlers.append(DurableHandler(spec, worker.durable, consumer, method))
     return handlers

@@ -15,7 +15,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ... import _upward as upward
 from ..._concurrency._abandoned_tasks import let_go
@@ -45,8 +45,8 @@ from .._behaviors._event_worker import EventWorker
 from .._behaviors._mistake_warnings import is_built_in
 from .._behaviors._running_handlers import RunningHandler
 from .._behaviors._task_errors import failure_of, settle
-from .._durable._durable_worker import DurableWorker
 from .._durable._release_check import check_release
+from .._durable._worker_check import is_durable_worker
 from .._work._work_executor import ExecutorRegistry
 from ._agent_statistics import snapshot
 from ._agent_view import AgentHost, State, source_of
@@ -55,6 +55,9 @@ from ._lifecycle_hooks import UNCLAIMED_S, LifecycleHooks, RunningStarts
 from ._start_order import StartOrder
 from ._start_outages import StartOutages
 from ._suspension import resubscribe, suspend
+
+if TYPE_CHECKING:
+    from .._durable._durable_worker import DurableWorker
 
 HOOK_S = 5.0
 """Seconds that a cancelled handler gets to end. Stop hooks and lifespans get this time or `drain_s`, whichever is
@@ -490,16 +493,16 @@ class AgentRunner(AgentHost):
     def is_blocked_by(self, run: RunningHandler) -> bool:
         """Whether other work waits for a handler."""
         worker = run.source
-        return bool(worker.holds_up_work or (isinstance(worker, DurableWorker) and worker.backlog.waiting))
+        return bool(worker.holds_up_work or (is_durable_worker(worker) and worker.backlog.waiting))
 
     async def was_cancelled(self, run: RunningHandler) -> bool:
         """Whether healing has cancelled a handler of the same event before. Raises `StorageFailed`, `NotConnected`."""
         job = run.inbound and run.inbound.job
-        return job is not None and isinstance(run.source, DurableWorker) and await run.source.was_cancelled(job)
+        return job is not None and is_durable_worker(run.source) and await run.source.was_cancelled(job)
 
     async def prepare_cancel(self, run: RunningHandler, *, charged: bool) -> None:
         """Records that healing cancels a handler, and whether that counts as an attempt. Raises as `was_cancelled`."""
-        if isinstance(run.source, DurableWorker) and (job := run.inbound and run.inbound.job) is not None:
+        if is_durable_worker(run.source) and (job := run.inbound and run.inbound.job) is not None:
             await run.source.prepare_cancel(job, charged=charged)
 
     # -- stopping --------------------------------------------------------------------------------------------------
@@ -625,4 +628,4 @@ class AgentRunner(AgentHost):
     @property
     def durable_workers(self) -> list[DurableWorker]:
         """The workers that share a durable consumer with other agents of the same durable name."""
-        return [worker for worker in self.workers.values() if type(worker) is DurableWorker]
+        return [worker for worker in self.workers.values() if is_durable_worker(worker)]

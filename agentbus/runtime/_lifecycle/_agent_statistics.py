@@ -9,7 +9,7 @@ from typing import Protocol
 from ...agents._behavior_specs import TURNS_OF
 from ...messaging._bus import Bus
 from ...observability._counters import AgentStatistics, Backlog, Counters
-from .._durable._durable_worker import DurableWorker
+from .._durable._worker_check import is_durable_worker
 from ._agent_view import AgentHost
 
 
@@ -44,7 +44,7 @@ def snapshot(host: AgentHost, restarts: int, ticks: Mapping[str, Counters]) -> A
     for name, worker in host.workers.items():
         queued += worker.queued
         behaviors[name] = worker.counters.copy()
-        if type(worker) is DurableWorker:  # one durable name may cover several types
+        if is_durable_worker(worker):  # one durable name may cover several types
             before, own = durables.get(worker.durable, Backlog()), worker.backlog
             durables[worker.durable] = Backlog(before.waiting + own.waiting, before.retrying + own.retrying)
     for name in [name for name in behaviors if name.startswith(TURNS_OF)] if durables else ():

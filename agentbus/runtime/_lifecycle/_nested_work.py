@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
 from ..._support._subjects import expand_topic
 from ...agents._behavior_specs import TURNS_OF, PolicySpec
@@ -21,10 +21,13 @@ from ...messaging._encoding._serialization import full_name
 from ...transports._interface import Consumption
 from .._behaviors._behavior_worker import BehaviorWorker, answer
 from .._durable._durable_consumer import DurableConsumer
-from .._durable._durable_worker import DurableWorker
+from .._durable._worker_check import is_durable_worker
 from .._jobs._award_inbox import AwardInbox
-from .._jobs._bidder import Bidder
 from ._singleton_runner import SingletonRunner
+
+if TYPE_CHECKING:
+    from .._durable._durable_worker import DurableWorker
+    from .._jobs._bidder import Bidder
 
 
 class NestedTurns:
@@ -43,7 +46,7 @@ class NestedTurns:
         runner = self._runner
         for spec in runner.behaviors.rpc:
             turns = runner.workers.get(TURNS_OF + spec.name)
-            if not isinstance(turns, DurableWorker):
+            if not is_durable_worker(turns):
                 continue
             requests = [inbound for _, inbound, _ in runner.worker_of(spec).runs() if inbound is not None]
             if not (runner.running and any(map(self._is_awaited, requests))):

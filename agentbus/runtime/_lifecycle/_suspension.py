@@ -11,7 +11,7 @@ import asyncio
 from contextlib import suppress
 
 from ...errors import AgentBusError, error_text
-from .._durable._durable_worker import DurableWorker
+from .._durable._worker_check import is_durable_worker
 from ._agent_view import AgentHost
 from ._dispatcher import Dispatcher, WorkKind
 
@@ -27,7 +27,7 @@ async def suspend(host: AgentHost, intake: Dispatcher, *, over_limit: bool) -> N
         for worker in host.workers.values():
             worker.resume()  # This refuses the waiting requests.
     for worker in host.workers.values():
-        if isinstance(worker, DurableWorker) and worker.waiting:
+        if is_durable_worker(worker) and worker.waiting:
             loop = host.port.bus.loop
             began_s = loop.time()
             with suppress(AgentBusError):  # Without a flush, the broker could deliver the events to this node again.

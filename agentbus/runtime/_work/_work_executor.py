@@ -23,14 +23,16 @@ from functools import partial
 from math import isclose
 from queue import SimpleQueue
 from types import TracebackType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..._concurrency._platform import after_fork, require_unix
 from ...agents._agent_and_node_views import Handled
 from ...agents._enclosing_permits import enclosing_permits
 from ...errors import Busy, DefinitionError
-from ._work_subprocess_handle import WorkerProcess, packed
 from ._work_subprocess_main import Result, result_of
+
+if TYPE_CHECKING:
+    from ._work_subprocess_handle import WorkerProcess
 
 MAX_IDLE_THREADS = 16
 """The largest number of idle threads that are kept for reuse."""
@@ -284,6 +286,8 @@ class Executor:
             return _nothing
         there = self._idle.pop() if self._idle else None
         if there is None or not there.alive:
+            from ._work_subprocess_handle import WorkerProcess
+
             there = WorkerProcess()
         self._in_thread(ended, name, lambda: context.run(_in_process, there, name, function, args))
         kept = True
@@ -353,6 +357,8 @@ class ExecutorRegistry:
 
 def _inline(name: str, function: Callable[..., Any], args: tuple[Any, ...], process: bool) -> Result:
     if process:
+        from ._work_subprocess_handle import packed
+
         try:
             packed(name, function, args)
         except TypeError as error:
@@ -366,6 +372,8 @@ def _in_short_turns(context: Context, function: Callable[..., Any], args: tuple[
 
 
 def _in_process(there: WorkerProcess, name: str, function: Callable[..., Any], args: tuple[Any, ...]) -> Result:
+    from ._work_subprocess_handle import packed
+
     try:
         return there.run(name, packed(name, function, args))
     except Exception as error:

@@ -1,0 +1,42 @@
+"""A plain program starts quickly, because it does not import the features that it does not use."""
+
+import subprocess
+import sys
+
+PROGRAM = """
+import asyncio, sys
+from agentbus import Agent, Context, Message, Node, rpc, run
+
+class Hello(Message, package="hello"):
+    name: str
+
+class Greeter(Agent):
+    @rpc(Hello, Hello)
+    async def greet(self, hello: Hello, ctx: Context) -> Hello:
+        return hello
+
+async def main():
+    async with Node("memory://", agents=[Greeter()]) as node:
+        await node.request(Hello(name="Ada"), Hello, to="greeter")
+
+assert "agentbus.transports.memory" not in sys.modules
+asyncio.run(main())
+print(*sys.modules)
+"""
+UNUSED = {
+    "agentbus.bidding._buyer",
+    "agentbus.entities",
+    "agentbus.messaging._durable._trimming._trimmer",
+    "agentbus.runtime._durable._durable_worker",
+    "agentbus.runtime._jobs._bidder",
+    "agentbus.security",
+    "agentbus.storage",
+    "agentbus.transports.embedded",
+    "multiprocessing",
+}
+
+
+def test_a_plain_program_imports_no_unused_feature():
+    done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert not UNUSED & set(done.stdout.split())
