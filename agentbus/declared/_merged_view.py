@@ -38,7 +38,7 @@ class UnknownFields(NamedTuple):
     Attributes:
         descriptor: The type of these messages.
         wire_types: The wire type of each unknown field, by its number.
-        has_declared: Whether any of these messages has a value in a declared field.
+        has_declared: Whether any of these messages has a value in a declared field or in an extension.
     """
 
     path: str
@@ -86,8 +86,9 @@ def _collect(descriptor: Any, merged: Any, path: str) -> Iterator[UnknownFields]
     fields = descriptor.fields_by_number
     declared = [(fields[field.number], value) for field, value in merged.ListFields() if field.number in fields]
     unknown: Any = UnknownFieldSet(merged)
-    if unknown:
-        yield UnknownFields(path, descriptor, {each.field_number: each.wire_type for each in unknown}, bool(declared))
+    if wire_types := {each.field_number: each.wire_type for each in unknown}:
+        has_extension = any(start <= each < end for start, end in descriptor.extension_ranges for each in wire_types)
+        yield UnknownFields(path, descriptor, wire_types, bool(declared) or has_extension)
     for field, value in declared:
         if field.type == Field.TYPE_MESSAGE:
             yield from _collect(field.message_type, value, f"{path}.{field.name}")

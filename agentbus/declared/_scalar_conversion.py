@@ -17,7 +17,7 @@ from enum import Enum
 from ipaddress import IPv4Address, IPv6Address
 from numbers import Integral, Real
 from pathlib import PurePath
-from typing import Any
+from typing import Any, cast
 from uuid import UUID
 
 from google.protobuf.descriptor import FieldDescriptor as Field
@@ -71,7 +71,7 @@ def are_plain(field: Any, values: list[Any]) -> bool:
         return False
     # protobuf would turn a number that is too large into infinity.
     largest = FLOAT_MAX.get(field.cpp_type)
-    return largest is None or all(map(largest.__ge__, map(abs, values)))
+    return largest is None or all(map(largest.__ge__, map(abs, cast("list[float]", values))))
 
 
 def map_key(field: Any, key: Any) -> Any:

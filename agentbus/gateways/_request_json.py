@@ -16,6 +16,7 @@ from .._lowlevel.conversion import FLOAT_MAX, OWN_JSON_FORM, MessageBuilder, is_
 from ._json_schema import BASE64, NOT_FINITE, WELL_KNOWN
 
 _DECIMAL = re.compile(r"0|-?[1-9][0-9]*")
+_QUOTED_INTEGERS = (Field.CPPTYPE_INT64, Field.CPPTYPE_UINT64)
 _BASE64 = re.compile(BASE64)
 _JSON_TYPES: dict[str | None, tuple[type, str]] = {
     "object": (dict, "an object"),
@@ -31,20 +32,20 @@ class RequestBuilder(MessageBuilder):
     containers = "an object"
     null_types = frozenset({"google.protobuf.Value", "google.protobuf.NullValue"})
 
-    def scalar(self, field: Any, value: Any) -> Any:
-        kind, given = field.cpp_type, type(value)
+    def scalar(self, field: Any, value: object) -> Any:
+        kind = field.cpp_type
         if kind == Field.CPPTYPE_STRING:
-            if field.type == Field.TYPE_BYTES and not (given is str and _BASE64.search(value)):
+            if field.type == Field.TYPE_BYTES and not (isinstance(value, str) and _BASE64.search(value)):
                 raise unexpected("a base64 string", value)
         elif kind == Field.CPPTYPE_BOOL:
-            if given is not bool:
+            if not isinstance(value, bool):
                 raise unexpected("true or false", value)
         elif kind in FLOAT_MAX:
-            if value not in NOT_FINITE and not (given in (int, float) and abs(value) <= FLOAT_MAX[kind]):
+            if value not in NOT_FINITE and not (isinstance(value, (int, float)) and abs(value) <= FLOAT_MAX[kind]):
                 raise unexpected(f'a number up to {FLOAT_MAX[kind]:.2g}, "NaN", "Infinity" or "-Infinity"', value)
         elif kind == Field.CPPTYPE_ENUM:
             return self._member(field, value)
-        elif given is str and not (kind in (Field.CPPTYPE_INT64, Field.CPPTYPE_UINT64) and _DECIMAL.fullmatch(value)):
+        elif isinstance(value, str) and not (kind in _QUOTED_INTEGERS and _DECIMAL.fullmatch(value)):
             raise unexpected("an integer", value)
         return super().scalar(field, value)
 

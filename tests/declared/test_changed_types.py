@@ -10,6 +10,7 @@ import sys
 from itertools import count
 
 import pytest
+from google.protobuf.descriptor_pb2 import FieldOptions
 from google.protobuf.message import DecodeError
 
 from agentbus import Message, Time, from_dict, to_dict
@@ -178,6 +179,12 @@ def test_any_unknown_field_is_kept_but_only_a_limited_number_is_remembered():
     for data in (reserved, group, b"".join(numbered[:-1]), other_wire_type, numbered[-1]) * 2:
         assert kind.FromString(data).SerializeToString() == data
     assert calls_to_parse(kind, numbered[-2]) < calls_to_parse(kind, numbered[-1])
+
+
+def test_a_message_with_only_an_extension_is_not_reported_as_empty(caplog):
+    kind, options = declare(options=FieldOptions), FieldOptions.FromString(varint(50_000 << 3) + b"\x01")
+    assert kind.FromString(kind(options=options).SerializeToString()).options == options
+    assert not caplog.records
 
 
 class Tree(Message, package="changed.before"):

@@ -317,6 +317,11 @@ def test_the_error_for_a_list_names_the_item(name, items):
         from_dict(Series, {name: items})
 
 
+def test_an_enum_name_with_a_lone_surrogate_is_refused():
+    with pytest.raises(SchemaMismatch, match="State has no member"):
+        from_dict(Order, {"state": "\ud800"})
+
+
 def test_a_list_may_mix_plain_and_other_values():
     series = from_dict(Series, {"floats": iter([1, math.inf, "2.5", Decimal(3)])})
     assert list(series.floats) == [1, math.inf, 2.5, 3]
