@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
+from typing import Any
 
 from google.protobuf.message import DecodeError
 
@@ -54,6 +55,7 @@ class CopyHeartbeats:
         filters = [store.bucket.pattern("copy.*"), store.bucket.subject(TYPES_KEY)]
         self._reader = PacedFollower(store.transport, store.bucket.name, filters)
         self._own = EntityCopy(node=bus.name, epoch=bus.epoch)
+        self._announced: dict[str, Any] = {}
         self._urgent = asyncio.Event()
         self._stopped = False
         self._after = 0
@@ -64,18 +66,20 @@ class CopyHeartbeats:
         self, eligible: bool, partitions: Iterable[int], chains: Mapping[int, int], *, standby: bool = False
     ) -> None:
         """Set the content of the heartbeat. A change is sent at once."""
-        own = EntityCopy(
-            node=self._bus.name,
-            epoch=self._bus.epoch,
-            eligible=eligible,
-            partitions=sorted(partitions),
-            types=() if self._stopped else self._types.handled,
-            requests=() if self._stopped else sorted(self._view.requests),
-            claims_keys=self._view.claims_keys,
-            standby=standby,
-            draining_chains=chains,
-            accepts_node_heartbeats=self._view.check_node_heartbeats(self._bus.loop.time()),
-        )
+        content: dict[str, Any] = {
+            "eligible": eligible,
+            "partitions": sorted(partitions),
+            "types": [] if self._stopped else list(self._types.handled),
+            "requests": [] if self._stopped else sorted(self._view.requests),
+            "claims_keys": self._view.claims_keys,
+            "standby": standby,
+            "draining_chains": dict(chains),
+            "accepts_node_heartbeats": self._view.check_node_heartbeats(self._bus.loop.time()),
+        }
+        if content == self._announced:  # Each tick calls this method, and building the message is slow.
+            return
+        self._announced = content
+        own = EntityCopy(node=self._bus.name, epoch=self._bus.epoch, **content)
         if own != self._own:
             self._own = own
             self._urgent.set()

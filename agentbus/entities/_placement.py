@@ -153,6 +153,10 @@ class CopyView:
         """Return the other copy that reports a partition as its own."""
         return next((each for each in self.others.values() if partition in each.partitions), None)
 
+    def held_by_others(self) -> set[int]:
+        """Return the partitions that have a `holder`."""
+        return set[int]().union(*(each.partitions for each in self.others.values()))
+
     def successor(self) -> RunningCopy | None:
         """Return any other copy that accepts partitions."""
         return next((each for each in self.others.values() if each.eligible and not each.failed_probes), None)
@@ -198,7 +202,12 @@ class CopyView:
         """Return the partitions that this copy should hold if it is eligible."""
         me = (self._node, self._epoch)
         copies = frozenset({me, *((each.node, each.epoch) for each in self.others.values() if each.eligible)})
-        return {partition for partition, copy in assign(copies).items() if copy == me}
+        return set(_share(copies, me))
+
+
+@lru_cache(maxsize=64)
+def _share(copies: frozenset[tuple[str, int]], owner: tuple[str, int]) -> tuple[int, ...]:
+    return tuple(partition for partition, copy in assign(copies).items() if copy == owner)
 
 
 @lru_cache(maxsize=16)
