@@ -10,6 +10,7 @@ import asyncio
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from ipaddress import ip_address
 from itertools import accumulate
 from urllib.parse import unquote, urlsplit
@@ -103,6 +104,7 @@ def replay_body(body: bytes, receive: Receive) -> Receive:
     return replay
 
 
+@lru_cache(maxsize=16)
 def is_loopback(host: str) -> bool:
     try:
         return ip_address(host).is_loopback
@@ -132,6 +134,7 @@ def checked_origin(origin: str) -> str:
     return found[1].removesuffix({"http": ":80", "https": ":443"}.get(found[1].partition(":")[0], ""))
 
 
+@lru_cache(maxsize=16)  # Every request has a `Host`, and clients use few of them.
 def _origin(url: str) -> tuple[str, str, int]:
     """Return the scheme, host and port of a URL. They are empty if the URL is malformed."""
     try:

@@ -12,9 +12,10 @@ import logging
 import os
 import socket
 import struct
+import time
 from contextlib import suppress
 from email.utils import formatdate
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Self
 
 import h11
@@ -147,6 +148,11 @@ class WebServer:
             await asyncio.wait(self._state.tasks, timeout=GRACE_S)
 
 
+@lru_cache(maxsize=1)
+def _http_date(second: int) -> bytes:
+    return formatdate(second, usegmt=True).encode()
+
+
 class _GuardedProtocol(H11Protocol):
     """uvicorn's HTTP/1.1 connection, with a connection limit and with time limits for a client that stalls."""
 
@@ -193,7 +199,7 @@ class _GuardedProtocol(H11Protocol):
         if self._refused:
             return
         if self.conn.their_state is h11.IDLE:
-            self.server_state.default_headers = [(b"date", formatdate(usegmt=True).encode())]
+            self.server_state.default_headers = [(b"date", _http_date(int(time.time())))]
         self._received += len(data)
         # The rest of a body that was already answered earns no more time.
         if self._received >= PROGRESS_BYTES and self.conn.our_state is not h11.DONE:

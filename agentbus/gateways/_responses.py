@@ -24,7 +24,7 @@ READ_TIMEOUT_S = 300.0
 READ_TIMEOUT_HEADER = "agentbus-read-timeout"
 SILENT_SHARE = 0.8
 """The share of a read timeout after which the keep-alive starts."""
-PROXY_HEADERS = ("forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip")
+_PROXY_HEADERS = {b"forwarded", b"via", b"x-forwarded-for", b"x-forwarded-host", b"x-forwarded-proto", b"x-real-ip"}
 WAITING = b": waiting\n\n"
 _UNBUFFERED = [(b"cache-control", b"no-store"), (b"x-accel-buffering", b"no")]
 STREAM_HEADERS = [(b"content-type", b"text/event-stream"), *_UNBUFFERED]
@@ -132,7 +132,8 @@ async def while_connected(receive: Receive, work: Callable[[], Awaitable[Respons
 def read_timeout_s(scope: Scope) -> float:
     """Return how long the client and its proxies wait for a response to start, or 0 if a proxy's limit is unknown."""
     headers = Headers(scope=scope)
-    is_proxied = scope[PUBLIC_URL] or scope["http_version"] == "1.0" or any(name in headers for name in PROXY_HEADERS)
+    has_proxy_header = any(name in _PROXY_HEADERS for name, _ in scope["headers"])
+    is_proxied = scope[PUBLIC_URL] or scope["http_version"] == "1.0" or has_proxy_header
     if is_proxied and not _seconds(headers, READ_TIMEOUT_HEADER):
         return 0.0
     return min(announced_timeouts_s(headers), default=READ_TIMEOUT_S)
