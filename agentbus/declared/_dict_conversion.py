@@ -65,7 +65,7 @@ def from_dict[M: Message](kind: type[M], value: object, *, ignore_unknown: bool 
     return MessageBuilder(ignore_unknown).build(kind, value)
 
 
-class _Slot(NamedTuple):
+class _FieldInfo(NamedTuple):
     """What the builder needs to know about a field. Asking the descriptor for each value would be slow.
 
     Attributes:
@@ -83,18 +83,18 @@ class _Slot(NamedTuple):
     is_single: bool
 
 
-def _slot(field: Any) -> _Slot:
+def _field_info(field: Any) -> _FieldInfo:
     named = None if is_repeated(field) else field.message_type or field.enum_type
     is_single = not (is_repeated(field) or field.message_type or field.is_extension)
     group = (field.containing_oneof or field).full_name
-    return _Slot(field, field.name, group, named.full_name if named else "", map_fields(field), is_single)
+    return _FieldInfo(field, field.name, group, named.full_name if named else "", map_fields(field), is_single)
 
 
 @lru_cache(maxsize=4096)
-def _slots(descriptor: Any) -> dict[str, _Slot]:
+def _fields_by_key(descriptor: Any) -> dict[str, _FieldInfo]:
     """The fields of a message by both of their names. Extensions are missing, because an import can add some."""
-    slots = [_slot(field) for field in descriptor.fields]
-    return {each.field.json_name: each for each in slots} | {each.name: each for each in slots}
+    infos = [_field_info(field) for field in descriptor.fields]
+    return {each.field.json_name: each for each in infos} | {each.name: each for each in infos}
 
 
 class MessageBuilder:
@@ -164,39 +164,39 @@ class MessageBuilder:
 
     def _fill_fields(self, message: Any, members: Mapping[Any, Any], path: str, depth: int) -> None:
         descriptor = message.DESCRIPTOR
-        slots = _slots(descriptor)
+        infos = _fields_by_key(descriptor)
         used: dict[str, str] = {}
         for key, item in members.items():
-            slot = slots.get(key) or self._extension(descriptor, key)
-            if slot is None or (item is None and slot.type_name not in self.null_types):
+            info = infos.get(key) or self._extension(descriptor, key)
+            if info is None or (item is None and info.type_name not in self.null_types):
                 continue
-            other = used.setdefault(slot.group, key)
+            other = used.setdefault(info.group, key)
             if other != key:
                 raise ValueError(f"{other!r} and {key!r} cannot both be set. Remove one of them.")
             try:
-                if slot.is_single:
-                    setattr(message, slot.name, self.scalar(slot.field, item))
+                if info.is_single:
+                    setattr(message, info.name, self.scalar(info.field, item))
                 else:
-                    self._fill_field(message, slot, item, f"{path}.{slot.name}", depth + 1)
+                    self._fill_field(message, info, item, f"{path}.{info.name}", depth + 1)
             except (ValueError, TypeError) as error:
-                raise SchemaMismatch(f"{path}.{slot.name}: {error}") from None
+                raise SchemaMismatch(f"{path}.{info.name}: {error}") from None
 
-    def _extension(self, descriptor: Any, key: Any) -> _Slot | None:
+    def _extension(self, descriptor: Any, key: Any) -> _FieldInfo | None:
         """Look up a key that names no ordinary field. Returns None if the key is to be ignored."""
         if extension := extensions_of(descriptor).get(key):
-            return _slot(extension)
+            return _field_info(extension)
         if self._ignore_unknown:
             return None
         hint = meant(str(key)[:200], (each.name for each in descriptor.fields))
         raise ValueError(f"the message has no field {str(key)[:200]!r}{hint or '.'}")
 
-    def _fill_field(self, message: Any, slot: _Slot, value: Any, path: str, depth: int) -> None:
-        field = slot.field
+    def _fill_field(self, message: Any, info: _FieldInfo, value: Any, path: str, depth: int) -> None:
+        field = info.field
         # A declared class returns None for an optional message that is not set, so its own getter is bypassed.
         base: Any = cast("object", message).__class__.__mro__[1]
-        target = message.Extensions[field] if field.is_extension else base.__getattribute__(message, slot.name)
-        if slot.entry:
-            self._fill_map(target, slot.entry, value, path, depth)
+        target = message.Extensions[field] if field.is_extension else base.__getattribute__(message, info.name)
+        if info.entry:
+            self._fill_map(target, info.entry, value, path, depth)
         elif is_repeated(field):
             self._fill_list(target, field, _items(value), path, depth)
         elif field.message_type is not None:
