@@ -153,10 +153,6 @@ class CopyView:
         """Return the other copy that reports a partition as its own."""
         return next((each for each in self.others.values() if partition in each.partitions), None)
 
-    def held_by_others(self) -> set[int]:
-        """Return the partitions that have a `holder`."""
-        return set[int]().union(*(each.partitions for each in self.others.values()))
-
     def successor(self) -> RunningCopy | None:
         """Return any other copy that accepts partitions."""
         return next((each for each in self.others.values() if each.eligible and not each.failed_probes), None)
