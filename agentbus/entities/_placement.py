@@ -198,7 +198,12 @@ class CopyView:
         """Return the partitions that this copy should hold if it is eligible."""
         me = (self._node, self._epoch)
         copies = frozenset({me, *((each.node, each.epoch) for each in self.others.values() if each.eligible)})
-        return {partition for partition, copy in assign(copies).items() if copy == me}
+        return set(_share(copies, me))
+
+
+@lru_cache(maxsize=64)
+def _share(copies: frozenset[tuple[str, int]], owner: tuple[str, int]) -> tuple[int, ...]:
+    return tuple(partition for partition, copy in assign(copies).items() if copy == owner)
 
 
 @lru_cache(maxsize=16)
