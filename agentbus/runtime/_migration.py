@@ -184,15 +184,21 @@ async def _migrate_data(transport: NatsTransport, realm: str) -> None:
     outboxes = (outbox_name(realm), content_outbox_name(realm)) if place else ()
     for stream in (content, log, *outboxes):
         await jetstream_of(transport).change(stream, trimmed, STORAGE_S)
+    await jetstream_of(transport).change(outbox_name(realm) if place else log, _allowing_batches, STORAGE_S)
     # A checkpointed agent with an identity may not change streams, and may start before an enroller has done so.
     if has_role(transport) and (place is None or place.at_hub):
         holding_markers = partial(_holding_markers, f"{marker_prefix(realm, place)}.>")
         await jetstream_of(transport).change(outbox_name(realm) if place else log, holding_markers, STORAGE_S)
 
 
+def _allowing_batches(config: StreamConfig) -> StreamConfig:
+    """Return the configuration of a stream in which concurrent events can share a sync."""
+    return {**config, "allow_atomic": True}
+
+
 def _holding_markers(subject: str, config: StreamConfig) -> StreamConfig:
     """Return the configuration of a stream that stores markers in atomic batches with their events."""
-    return {**config, "subjects": list(dict.fromkeys([*config["subjects"], subject])), "allow_atomic": True}
+    return {**config, "subjects": list(dict.fromkeys([*config["subjects"], subject]))}
 
 
 def _holding_records_of_calls(config: StreamConfig) -> StreamConfig:

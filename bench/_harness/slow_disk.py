@@ -32,10 +32,11 @@ _NOTIFICATION = struct.Struct("=QI20xQ40x")  # the id, the thread and the first 
 
 
 class SlowDisk:
-    """Adds `flush_s` seconds to each flush. The attribute may be changed at any time."""
+    """Adds `flush_s` seconds to each flush. The attribute may be changed at any time. `flushes` counts them."""
 
     def __init__(self, flush_s: float) -> None:
         self.flush_s = flush_s
+        self.flushes = 0
         self._flushed: dict[int, int] = {}  # the size of each inode at its last flush
 
     def run[T](self, main: Coroutine[Any, Any, T]) -> T:
@@ -49,6 +50,7 @@ class SlowDisk:
                     with suppress(FileNotFoundError, InterruptedError):  # A signal has interrupted the call.
                         if poll.poll(50):
                             received = fcntl.ioctl(listener, _RECEIVE, bytes(_NOTIFICATION.size))
+                            self.flushes += 1
                             flushing.submit(self._flush, listener, *_NOTIFICATION.unpack(received))
             finally:
                 flushing.shutdown()

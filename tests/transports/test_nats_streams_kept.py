@@ -47,6 +47,7 @@ async def test_defaults_change_no_stream_and_what_is_said_changes_it(nats_server
     await DurableStreams(transport, Subjects("default"), StreamLimits()).ensure()
     after = await config(transport, "agentbus_default_log")
     assert after.pop("allow_batched"), "events may come in bursts; that is a permission, and no limit"
+    assert after.pop("allow_atomic"), "events may share a sync; that is a permission too"
     assert (after["max_age"], age_limit_s(after)) == (0, DAY_S), "the age applies only to finished events"
     assert {**after, "metadata": before["metadata"], "max_age": before["max_age"]} == before
     dead = await config(transport, "agentbus_default_dead")

@@ -58,6 +58,7 @@ def log_spec(realm: str, limits: StreamLimits) -> StreamSpec:
         name=f"agentbus_{realm}_log",
         subjects=(f"{realm}.log.>",),
         limits=limits,
+        batches=True,
         bursts=True,
         refuse_when_full=True,
         trimmed=True,
@@ -72,7 +73,7 @@ def marker_prefix(realm: str, place: Placement | None) -> str:
 
 def with_markers(spec: StreamSpec, realm: str, place: Placement | None) -> StreamSpec:
     """Let a log, or the outbox of a place, store the events of an entity in one atomic batch with a marker."""
-    return replace(spec, subjects=(*spec.subjects, f"{marker_prefix(realm, place)}.>"), batches=True)
+    return replace(spec, subjects=(*spec.subjects, f"{marker_prefix(realm, place)}.>"))
 
 
 def dead_spec(realm: str, limits: StreamLimits) -> StreamSpec:

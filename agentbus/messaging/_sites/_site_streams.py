@@ -112,7 +112,7 @@ def _copy(spec: StreamSpec, own: StreamSource, place: Placement, pattern: str = 
     sources = (own, *(_remote(own.name, domain, place, pattern) for domain in place.neighbors))
     # The outboxes remove duplicates. Here, equal message ids of two sites would lose an event.
     limits = replace(spec.limits, duplicate_window_s=0.0)
-    return replace(spec, subjects=(), sources=sources, limits=limits, bursts=False)
+    return replace(spec, subjects=(), sources=sources, limits=limits, batches=False, bursts=False)
 
 
 def _remote(stream: str, domain: str, place: Placement, pattern: str = "") -> StreamSource:

@@ -2,7 +2,7 @@
 
 The first message of a burst is stored individually, and the others follow as a fast-ingest batch. The acknowledgements
 of the first and the last message give the sequence numbers of all messages, unless another writer used the stream in
-between.
+between. A burst still costs one sync for each message, so `_write_grouper` may store it as part of a group instead.
 
 Invariants:
 
@@ -21,14 +21,16 @@ from __future__ import annotations
 import asyncio
 import re
 import secrets
+from collections.abc import Callable
 
 from ..._concurrency._backoff import backoff_s
 from ...errors import AgentBusError
 from .._interface import TOGETHER_S, BatchedWrite, Headers, Stored, UnsequencedMessage
 from .._stream_specs import MESSAGE_ID
 from ._fast_records import newly_stored
-from ._jetstream_api_requests import SWEEP_S, JetStreamTransport, Question
+from ._jetstream_api_requests import SWEEP_S, JetStreamTransport, Question, WriteScheduler
 from ._upload_queue import OVERHEAD_BYTES, Segment, UploadQueue
+from ._write_group import GroupMessage
 
 FEWEST = 4
 """The number of messages in one loop iteration that enables batching for the next iteration."""
@@ -54,17 +56,51 @@ def _size(writes: list[BatchedWrite]) -> int:
 
 
 class _Burst:
-    """A burst that awaits its last acknowledgement. `first` is its first sequence number, or 0 until that is known."""
+    """A burst that awaits its last acknowledgement. Implements `GroupableWrite`.
 
-    __slots__ = ("first", "is_delayed", "segment", "sent_s", "timer", "writes")
+    Args:
+        send: Sends the burst with this name.
+        end: Ends the burst with this name, which is stored in the given stream.
 
-    def __init__(self, writes: list[BatchedWrite], timer: asyncio.TimerHandle, sent_s: float) -> None:
+    Attributes:
+        first: Its first sequence number, or 0 until that is known.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        writes: list[BatchedWrite],
+        timer: asyncio.TimerHandle,
+        sent_s: float,
+        send: Callable[[str], None],
+        end: Callable[[str, str], None],
+    ) -> None:
         self.sent_s = sent_s
         self.segment: Segment | None = None
         self.is_delayed = False  # whether its writes are listed in `BatchPublisher.delayed`
+        self.has_ended = False
         self.writes = writes
         self.timer = timer
         self.first = 0
+        self.weight = len(writes)
+        self.size = _size(writes)
+        self._name = name
+        self._send = send
+        self._end = end
+
+    def is_open(self) -> bool:
+        return not self.has_ended
+
+    def messages(self) -> list[GroupMessage]:
+        return [(subject, body, f"{_ID}{name}\r\n\r\n".encode(), "") for subject, body, name, _ in self.writes]
+
+    def send_alone(self) -> None:
+        self._send(self._name)
+
+    def set_stored(self, stream: str, last: int) -> None:
+        if not self.has_ended:
+            self.first = last - len(self.writes) + 1
+            self._end(self._name, stream)
 
 
 class BatchPublisher:
@@ -83,6 +119,7 @@ class BatchPublisher:
         "_next",
         "_prefix",
         "_resume_s",
+        "_scheduler",
         "_under_way",
         "_uploads",
         "_wire",
@@ -91,13 +128,14 @@ class BatchPublisher:
         "loop",
     )
 
-    def __init__(self, wire: JetStreamTransport, uploads: UploadQueue) -> None:
+    def __init__(self, wire: JetStreamTransport, uploads: UploadQueue, scheduler: WriteScheduler | None) -> None:
         self.loop = asyncio.get_running_loop()  # looking it up costs a system call
         self._wire = wire
         self._prefix = f"{wire.inbox}.b{secrets.token_hex(6)}"
         self._gathered: list[BatchedWrite] = []
         self._gathered_bytes = 0
         self._uploads = uploads
+        self._scheduler = scheduler
         self.delayed: dict[str, asyncio.Future[Stored | UnsequencedMessage]] = {}
         self._under_way: dict[str, _Burst] = {}
         self._next = self._count = 0
@@ -144,13 +182,22 @@ class BatchPublisher:
 
     def _send_bursts(self, writes: list[BatchedWrite]) -> None:
         for start in range(0, len(writes), MOST):
-            self._send(writes[start : start + MOST])
+            self._start(writes[start : start + MOST])
 
-    def _send(self, writes: list[BatchedWrite]) -> None:
+    def _start(self, writes: list[BatchedWrite]) -> None:
         self._next += 1
-        name, last = str(self._next), len(writes) - 1
-        burst = _Burst(writes, self.loop.call_later(min(SWEEP_S, TOGETHER_S), self._check, name), self.loop.time())
+        name = str(self._next)
+        timer = self.loop.call_later(min(SWEEP_S, TOGETHER_S), self._check, name)
+        burst = _Burst(name, writes, timer, self.loop.time(), self._send, self._end)
         self._under_way[name] = burst
+        if self._scheduler is None:
+            self._send(name)
+        else:
+            self._scheduler.submit(burst)
+
+    def _send(self, name: str) -> None:
+        burst = self._under_way[name]
+        writes, last = burst.writes, len(burst.writes) - 1
         # The reply subject carries the batch's name, the flow control interval, the gap policy, the message's number
         # and the operation.
         alone = f"{self._prefix}.{name}"
@@ -168,7 +215,7 @@ class BatchPublisher:
         except AgentBusError:  # each sender gets its own error when it retries individually
             self._end(name)
         else:
-            burst.segment = self._uploads.sent(_size(writes))
+            burst.segment = self._uploads.sent(burst.size)
 
     def _check(self, name: str) -> None:
         """Fail a burst that the server has had for `TOGETHER_S`."""
@@ -224,6 +271,9 @@ class BatchPublisher:
         for write in burst.writes if burst.is_delayed else ():
             self.delayed.pop(write[2], None)
         burst.timer.cancel()
+        burst.has_ended = True
+        if self._scheduler is not None:
+            self._scheduler.end(burst, answered=bool(stream) or stored)
         for sequence, (subject, body, message_id, place) in enumerate(burst.writes, burst.first):
             if place.done():
                 continue

@@ -15,10 +15,12 @@ from math import inf
 from typing import Protocol
 
 from ..._concurrency._tasks import cancel
-from ...errors import StorageFailed
+from ...errors import ConfigurationError, StorageFailed
 from .._interface import Denial, Headers, Receiver, Subscription
 from ._connection import NatsConnection
 from ._upload_queue import OVERHEAD_BYTES, Outgoing, Upload, UploadQueue
+from ._write_costs import BATCH_SYNCS
+from ._write_group import BATCH_ID, GroupableWrite, GroupMessage, group_message
 
 SWEEP_S = 0.05
 """Seconds between two checks of the deadlines. A request may exceed its deadline by this time."""
@@ -49,6 +51,11 @@ class JetStreamTransport(Protocol):
     @property
     def makes_streams(self) -> bool:
         """Whether this connection may create streams and delete their messages."""
+        ...
+
+    @property
+    def shares_syncs(self) -> bool:
+        """Whether the messages of an atomic batch share their syncs, if the server syncs at all."""
         ...
 
     @property
@@ -118,15 +125,62 @@ _LATE, _LOST, _CLOSED = ApiReply(ApiOutcome.LATE), ApiReply(ApiOutcome.LOST), Ap
 _NOBODY = ApiReply(ApiOutcome.NO_RESPONDERS)
 
 
+class WriteScheduler(Protocol):
+    """Decides when and how the writes to one stream are sent."""
+
+    def submit(self, write: GroupableWrite) -> None: ...
+
+    def end(self, write: GroupableWrite, *, answered: bool) -> None: ...
+
+
+class _WriteAttempt:
+    """A request that stores one message or an atomic batch. Implements `GroupableWrite`."""
+
+    __slots__ = ("_inbox", "_is_batch", "_messages", "_token", "_upload", "size", "weight")
+
+    def __init__(self, inbox: ApiInbox, token: str, messages: Sequence[Outgoing], upload: Upload) -> None:
+        self._inbox = inbox
+        self._token = token
+        self._messages = messages
+        self._upload = upload
+        self._is_batch = BATCH_ID in (messages[-1][3] or ())
+        self.weight = BATCH_SYNCS if self._is_batch else 1
+        self.size = sum([len(message[1]) + OVERHEAD_BYTES for message in messages])
+
+    def is_open(self) -> bool:
+        return not self._upload.answer.done()
+
+    def messages(self) -> Sequence[GroupMessage] | None:
+        converted: list[GroupMessage] = []
+        for subject, body, _, headers in self._messages:
+            try:
+                message = group_message(subject, body, headers or {})
+            except ConfigurationError:
+                return None
+            if message is None:
+                return None
+            converted.append(message)
+        return converted
+
+    def send_alone(self) -> None:
+        self._inbox.uploads.submit(self._messages, self._upload)
+
+    def set_stored(self, stream: str, last: int) -> None:
+        count = f',"count":{len(self._messages)}' if self._is_batch else ""
+        acknowledgement = f'{{"stream":"{stream}","seq":{last}{count}}}'
+        self._inbox.answer(self._token, ApiReply(ApiOutcome.ANSWERED, acknowledgement.encode()))
+
+
 class ApiInbox:
     """The pending requests of one transport to the broker. `uploads` paces the writes among them."""
 
-    __slots__ = ("_loop", "_next", "_prefix", "_sweeper", "_waiting", "_wire", "uploads")
+    __slots__ = ("_listeners", "_loop", "_next", "_prefix", "_sweeper", "_waiting", "_wire", "uploads")
 
     def __init__(self, wire: JetStreamTransport) -> None:
         self._wire = wire
         self._prefix = f"{wire.inbox}.r."
         self._waiting: dict[str, Upload] = {}
+        self._listeners: dict[str, Callable[[ApiReply], None]] = {}
         self.uploads = UploadQueue(wire._current_link, self._send)  # pyright: ignore[reportPrivateUsage]
         self._next = 0
         self._sweeper: asyncio.TimerHandle | None = None
@@ -149,33 +203,49 @@ class ApiInbox:
         optional: bool = False,
         reply_s: float = inf,
         leading: Sequence[Outgoing] = (),
+        scheduler: WriteScheduler | None = None,
     ) -> ApiReply:
         """Send a request, and wait until the loop time `until`. Raises `StorageFailed` or the errors of `send`.
 
         The attempts of one call can share a `token` from `new_token`. With `optional`, a denial is reported even if the
         connection is not limited to a role. The wait also ends `reply_s` after the request has reached the server.
-        `leading` has the messages of a batch that precede the request.
+        `leading` has the messages of a batch that precede the request. A write passes through its stream's `scheduler`.
         """
         token = token or self.new_token()
         if optional:
             self._wire.expect_denial(subject, self._prefix + token)
         upload = self._register(token, until, reply_s)
+        messages = (*leading, (subject, body, self._prefix + token, headers))
+        attempt = None if scheduler is None else _WriteAttempt(self, token, messages, upload)
+        answer = None
         try:
-            self.uploads.submit((*leading, (subject, body, self._prefix + token, headers)), upload)
-            return await upload.answer
+            if scheduler is None or attempt is None:
+                self.uploads.submit(messages, upload)
+            else:
+                scheduler.submit(attempt)
+            answer = await upload.answer
+            return answer
         finally:
             self._waiting.pop(token, None)
+            if scheduler is not None and attempt is not None:
+                scheduler.end(attempt, answered=answer is not None and answer.outcome is ApiOutcome.ANSWERED)
 
-    async def ask_ready(self, subject: str, body: bytes, block: bytes, until: float, reply_s: float = inf) -> ApiReply:
-        """Like `ask`, but with headers that are already encoded. Call it only if `uploads` has room."""
-        token = self.new_token()
-        self._wire.ask(((subject, body, self._prefix + token, block),))
-        upload = self._register(token, until, reply_s)
-        upload.segment = self.uploads.sent(len(body) + OVERHEAD_BYTES)
-        try:
-            return await upload.answer
-        finally:
-            self._waiting.pop(token, None)
+    def listen(self, receiver: Callable[[ApiReply], None]) -> str:
+        """Return a new reply subject. Its first reply is passed to `receiver`, unless `forget` is called before."""
+        self._next += 1
+        reply = f"{self._prefix}{self._next}"
+        self._listeners[reply] = receiver
+        return reply
+
+    def forget(self, reply: str) -> None:
+        """Ignore any reply to a subject from `listen`."""
+        self._listeners.pop(reply, None)
+
+    def answer(self, token: str, reply: ApiReply) -> None:
+        """End the pending request with this token, if there is one."""
+        waiting = self._waiting.pop(token, None)
+        if waiting is not None and not waiting.answer.done():
+            waiting.answer.set_result(reply)
 
     def new_token(self) -> str:
         """Return the last token of a new reply subject. Raises `StorageFailed` if too many requests are pending."""
@@ -215,14 +285,16 @@ class ApiInbox:
         self._waiting.clear()
 
     def _receive(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
-        waiting = self._waiting.pop(subject[len(self._prefix) :], None)
-        if waiting is None or waiting.answer.done():
-            return
         if isinstance(headers, Denial):
-            waiting.answer.set_result(ApiReply(ApiOutcome.DENIED, headers.get("Nats-Service-Error", "").encode()))
-            return
-        nobody = headers is not None and not body and headers.get("Status") == "503"
-        waiting.answer.set_result(_NOBODY if nobody else ApiReply(ApiOutcome.ANSWERED, body))
+            answer = ApiReply(ApiOutcome.DENIED, headers.get("Nats-Service-Error", "").encode())
+        elif headers is not None and not body and headers.get("Status") == "503":
+            answer = _NOBODY
+        else:
+            answer = ApiReply(ApiOutcome.ANSWERED, body)
+        if (receiver := self._listeners.pop(subject, None)) is not None:
+            receiver(answer)
+        else:
+            self.answer(subject[len(self._prefix) :], answer)
 
     def _sweep(self, clock: Callable[[], float]) -> None:
         now = clock()

@@ -42,6 +42,7 @@ from ._protocol_parser import encode_headers
 from ._quorum import confirmed
 from ._restore_detection import RestoreDetector
 from ._upload_queue import Outgoing
+from ._write_group import BATCH_COMMIT, BATCH_ID, BATCH_SEQUENCE
 
 _WRONG_LAST = 10071
 _ROLLUP_REFUSED = 10111
@@ -94,9 +95,11 @@ class StreamPublisher:
                 return replace(stored, duplicate=False) if known.stored and not alone else stored
         first = None
         if is_ready and self._stream.inbox.uploads.room > 0 and not self._stream.hint:
-            block = f"NATS/1.0\r\n{MESSAGE_ID}: {message_id}\r\n\r\n".encode()
+            marks, grouper = {MESSAGE_ID: message_id}, self._stream.grouper_for(subject)
             try:
-                first = await self._stream.inbox.ask_ready(subject, body, block, deadline, FIRST_TRY_S)
+                first = await self._stream.inbox.ask(
+                    subject, body, marks, deadline, reply_s=FIRST_TRY_S, scheduler=grouper
+                )
             except NotConnected:
                 first = None
             ack_match = None if first is None else _STORED.fullmatch(first.body)
@@ -152,7 +155,7 @@ class StreamPublisher:
         if deadline is None:
             deadline = asyncio.get_running_loop().time() + timeout_s
         try:
-            reply = await self._stream.tried(subject, body, marks, what, deadline, first)
+            reply = await self._stream.tried(subject, body, marks, what, deadline, first, is_write=True)
         except NotConnected as error:
             raise StorageFailed(f"{what} in {timeout_s:g} s: {error}") from None
         return _acknowledgement(reply, what)
@@ -167,17 +170,17 @@ class StreamPublisher:
 
         def begin() -> tuple[list[Outgoing], Headers]:
             """Name a new batch, which its last message commits."""
-            numbered = {"Nats-Batch-Id": secrets.token_hex(8)}
+            numbered = {BATCH_ID: secrets.token_hex(8)}
             leading: list[Outgoing] = [
                 (
                     self._stream.routed(write.subject),
                     write.body,
                     "",
-                    {**headers, **numbered, "Nats-Batch-Sequence": str(number)},
+                    {**headers, **numbered, BATCH_SEQUENCE: str(number)},
                 )
                 for number, (write, headers) in enumerate(batch[:-1], 1)
             ]
-            return leading, {**marks, **numbered, "Nats-Batch-Sequence": str(len(batch)), "Nats-Batch-Commit": "1"}
+            return leading, {**marks, **numbered, BATCH_SEQUENCE: str(len(batch)), BATCH_COMMIT: "1"}
 
         expectations = {write.subject: write.expected for write in writes if write.expected is not None}
         try:
@@ -233,7 +236,7 @@ class StreamPublisher:
 
         async def attempt() -> dict[str, Any] | ApiError:
             try:
-                return await self._stream.tried(*message, what, deadline, check=refuse_after_restore)
+                return await self._stream.tried(*message, what, deadline, check=refuse_after_restore, is_write=True)
             except ApiError as error:
                 if error.number not in (_WRONG_LAST, _KNOWN_ID):
                     raise

@@ -52,6 +52,7 @@ from .._interface import (
 from ._broker_url import Endpoint, servers
 from ._connection import NatsConnection, too_large
 from ._domain_access import DomainAccess
+from ._handshake import version_of
 from ._jetstream import ApiError, JetStream
 from ._jetstream_api_requests import ACK, Question
 from ._ordered_consumer import OrderedConsumer
@@ -423,7 +424,7 @@ class NatsTransport(DomainAccess):
             link.check_room()
         heads, limit, lines = self._heads, self._links.max_payload, list[bytes]()
         for subject, body, reply, block in questions:
-            if self._restricted:
+            if self._restricted and reply:
                 self._denials.asked(subject, reply)
             head = heads.get(subject) or self._head(subject)
             size = len(block) + len(body)
@@ -576,6 +577,11 @@ class NatsTransport(DomainAccess):
             if self._is_only_server:  # The node may have connected to another server meanwhile.
                 return self._seen(stream, found)
         return self._seen(stream, await self._reading.last_confirmed(stream, subject, timeout_s))
+
+    @property
+    def shares_syncs(self) -> bool:
+        """See `JetStreamTransport.shares_syncs`. Only a single server from version 2.15 syncs a batch as a whole."""
+        return self._is_only_server and version_of(self.server_version) >= (2, 15)
 
     @property
     def _is_only_server(self) -> bool:

@@ -1,0 +1,209 @@
+"""Lets the concurrent writes of a transport to one stream share their syncs (group commit).
+
+A server that syncs each write stores only as many messages per second as its disk can sync. It needs only four syncs
+for an atomic batch of any size. Writes that arrive together are therefore sent as one batch, if `WriteCosts` has
+measured that this is faster. Callers do not notice, because a group replaces only *one attempt* of each write:
+
+* If the server stores the group, each write gets the acknowledgement that it would have received alone.
+* A duplicate, a wrong condition, a missing permission or a full stream makes the server refuse the whole group without
+  naming the cause. The writes are then sent individually, and each gets its own answer. The same happens if the group
+  is not answered in time. Message ids prevent a write from being stored twice.
+* If the connection is lost, each attempt ends as it would have alone, and its writer retries it.
+
+Invariants:
+
+* Writes reach the stream in the order of their submission. Later writes wait until a group has been stored or resent.
+* At most one group is open, which leaves the stream's limit of 50 open batches to other writers.
+* A write does not wait for others unless enough writes for a group are in progress, or have just been stored.
+* Only writes that fit into the upload window are grouped, so a slow line keeps the priorities of `UploadQueue`.
+
+Clusters and nats-server 2.14 sync a batch no less often than single messages, so their writes are not grouped.
+
+Reference: DeWitt et al., "Implementation Techniques for Main Memory Database Systems" (1984); NATS ADR-50.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from contextlib import suppress
+from itertools import takewhile
+from time import perf_counter  # The clock of uvloop has only milliseconds.
+
+from ..._concurrency._tasks import cancel
+from ...errors import AgentBusError
+from ._jetstream_api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
+from ._write_costs import WriteCosts
+from ._write_group import GroupableWrite, WriteGroup
+
+ANSWER_S = 1.0
+"""Seconds after which the writes of an unanswered group are sent individually."""
+LONGEST_GATHERING_S = 0.05
+"""The longest time for which writes wait for more writes."""
+DIRECT_SHARE = 8
+"""Once the unanswered writes weigh an eighth of a group, further writes wait for the end of the loop iteration."""
+
+_STORED = re.compile(rb'\{"stream":"([^"\\]+)",(?: ?"domain":"[^"\\]*",)? ?"seq":(\d+),"batch":"[^"]*","count":(\d+)\}')
+
+
+class WriteGrouper:
+    """Sends the writes of one transport to one stream, individually or in groups. Implements `WriteScheduler`.
+
+    Attributes:
+        costs: The measurements that decide when a group pays.
+        groups: The number of groups that the server has stored.
+    """
+
+    def __init__(self, wire: JetStreamTransport, inbox: ApiInbox) -> None:
+        self.costs = WriteCosts()
+        self.groups = 0
+        self._loop = asyncio.get_running_loop()
+        self._wire = wire
+        self._inbox = inbox
+        self._held: list[GroupableWrite] = []  # the writes that have not been sent
+        self._held_weight = 0
+        self._alone: set[GroupableWrite] = set()  # the unanswered writes that were sent individually
+        self._alone_weight = 0
+        self._timed: tuple[GroupableWrite, float, int] | None = None  # one of those, its start, and the weight then
+        self._is_timed_final = False  # whether an answer has arrived since, which ends a wave of writes
+        self._group: WriteGroup | None = None  # the group that the held writes wait for
+        self._reply = ""  # the reply subject of the latest group
+        self._wanted_weight = 0  # while more writes are awaited, the weight that ends the wait
+        self._timer: asyncio.TimerHandle | None = None  # ends the wait for the group, or for more writes
+        self._is_check_due = False
+
+    def submit(self, write: GroupableWrite) -> None:
+        """Send a write now or soon. The caller must call `end` when the attempt has ended."""
+        fewest = self.costs.fewest
+        is_light = write.weight < fewest and self._alone_weight * DIRECT_SHARE < fewest
+        if is_light and not self._held and self._timer is None:
+            self._send_alone(write)
+            return
+        self._held.append(write)
+        self._held_weight += write.weight
+        if not self._is_check_due:
+            self._is_check_due = True
+            self._loop.call_soon(self._check)
+
+    def end(self, write: GroupableWrite, *, answered: bool) -> None:
+        """Record that an attempt has ended, with or without an answer of the stream."""
+        if write not in self._alone:
+            return
+        self._alone.remove(write)
+        self._alone_weight -= write.weight
+        self._is_timed_final = True
+        if self._timed is None or self._timed[0] is not write:
+            return
+        _, sent_s, weight = self._timed
+        self._timed = None
+        link = self._wire._current_link()  # pyright: ignore[reportPrivateUsage]
+        if answered and link is not None and self._wire.shares_syncs:
+            now = perf_counter()
+            self.costs.time_singles(now, now - sent_s, weight, link.rtt_s)
+
+    def lose(self) -> None:
+        """Forget all writes and measurements, because the connection has ended. The attempts end elsewhere."""
+        self._stop_waiting()
+        self._inbox.forget(self._reply)
+        self._held.clear()
+        self._held_weight = 0
+        self.costs.reset()
+
+    def _check(self) -> None:
+        """Decide whether the held writes are sent now, or wait for more."""
+        self._is_check_due = False
+        if self._group is not None or self._held_weight < self._wanted_weight:
+            return
+        total = self._held_weight + self._alone_weight
+        if self._timer is None and 0 < self._held_weight < self.costs.fewest <= total:
+            # The server is busy with earlier writes anyway, and their writers may write again.
+            self._gather(total, self._alone_weight * self.costs.single_s)
+        else:
+            self._send_held()
+
+    def _gather(self, weight: int, wait_s: float) -> None:
+        self._wanted_weight = weight
+        self._timer = self._loop.call_later(min(wait_s, LONGEST_GATHERING_S), self._send_held)
+
+    def _stop_waiting(self) -> None:
+        cancel(self._timer)
+        self._timer = None
+        self._group = None
+        self._wanted_weight = 0
+
+    def _send_held(self) -> None:
+        """Send the held writes up to the end of the first group that pays."""
+        self._stop_waiting()
+        held = [write for write in self._held if write.is_open()]
+        may_group = self._held_weight >= self.costs.fewest
+        may_group = may_group and sum([write.size for write in held]) <= self._inbox.uploads.room
+        sent = 0
+        while sent < len(held) and self._group is None:
+            sent += self._send_first(held[sent:]) if may_group else self._send_each(held)
+        self._held = held[sent:]
+        self._held_weight = sum([write.weight for write in self._held])
+
+    def _send_first(self, writes: list[GroupableWrite]) -> int:
+        """Send the first writes that fit into one group, as a group if that pays. Return their number."""
+        group = WriteGroup()
+        joined = list(takewhile(group.add, writes))
+        if group.weight >= self.costs.fewest and self._send_group(group):
+            return len(joined)
+        return self._send_each(joined or writes[:1])
+
+    def _send_each(self, writes: list[GroupableWrite]) -> int:
+        for write in writes:
+            self._send_alone(write)
+        return len(writes)
+
+    def _send_alone(self, write: GroupableWrite) -> None:
+        self._alone.add(write)
+        self._alone_weight += write.weight
+        if self._timed is None or not self._is_timed_final:  # The last write of a wave shows the time for all of it.
+            self._timed = (write, perf_counter(), self._alone_weight)
+            self._is_timed_final = False
+        write.send_alone()
+
+    def _send_group(self, group: WriteGroup) -> bool:
+        """Return False if nothing was sent, for example because one message is too large."""
+        sent_s = None if self._alone else perf_counter()
+        self._inbox.forget(self._reply)
+        self._reply = self._inbox.listen(lambda answer: self._receive(group, sent_s, answer))
+        try:
+            self._wire.expect_denial(group.last_subject, self._reply)
+            self._wire.ask(group.questions(self._reply))
+        except AgentBusError:
+            return False
+        self._inbox.uploads.sent(group.size)
+        self._group = group
+        self._timer = self._loop.call_later(ANSWER_S, self._give_up, group)
+        return True
+
+    def _receive(self, group: WriteGroup, sent_s: float | None, answer: ApiReply) -> None:
+        """Handle the answer to a group. A late acknowledgement still precedes the answers to the resent writes."""
+        now = perf_counter()
+        stored = _STORED.fullmatch(answer.body)
+        if stored is not None and int(stored[3]) == len(group):
+            self.groups += 1
+            stream, before = stored[1].decode(), int(stored[2]) - len(group)
+            for write, end in group.writes:
+                write.set_stored(stream, before + end)
+            if group is self._group:
+                self._stop_waiting()
+                self.costs.time_group(now, None if sent_s is None else now - sent_s, group.weight)
+                self._gather(self._held_weight + group.weight, self.costs.group_s / 2)  # Its writers may write again.
+        elif group is self._group:
+            self.costs.refuse_group(now)
+            self._send_again(group, is_open=answer.outcome is ApiOutcome.DENIED)
+
+    def _give_up(self, group: WriteGroup) -> None:
+        self.costs.reset()
+        self._send_again(group, is_open=True)
+
+    def _send_again(self, group: WriteGroup, *, is_open: bool) -> None:
+        """Send the writes of a group individually, before any later write."""
+        if is_open:  # Without its last message, the batch would occupy one of the stream's places for 10 s.
+            with suppress(AgentBusError):
+                self._wire.send(*group.cancellation())
+        self._send_each([write for write, _ in group.writes if write.is_open()])
+        self._send_held()
