@@ -185,6 +185,8 @@ async def _migrate_data(transport: NatsTransport, realm: str) -> None:
     for stream in (content, log, *outboxes):
         await jetstream_of(transport).change(stream, trimmed, STORAGE_S)
     await jetstream_of(transport).change(outbox_name(realm) if place else log, _allowing_batches, STORAGE_S)
+    if not has_role(transport):  # With identities, the enroller changes the history.
+        await jetstream_of(transport).change(history_spec(realm).name, _allowing_batches, STORAGE_S)
     # A checkpointed agent with an identity may not change streams, and may start before an enroller has done so.
     if has_role(transport) and (place is None or place.at_hub):
         holding_markers = partial(_holding_markers, f"{marker_prefix(realm, place)}.>")
@@ -192,7 +194,7 @@ async def _migrate_data(transport: NatsTransport, realm: str) -> None:
 
 
 def _allowing_batches(config: StreamConfig) -> StreamConfig:
-    """Return the configuration of a stream in which concurrent events can share a sync."""
+    """Return the configuration of a stream in which concurrent writes can share a sync."""
     return {**config, "allow_atomic": True}
 
 

@@ -257,17 +257,34 @@ async def test_a_group_is_stored_once_if_the_connection_is_lost(
         await transport.close()
 
 
-async def test_closing_ends_the_writes_in_and_behind_a_group(nats_server: NatsServer, connect: Connect) -> None:
+async def test_closing_sends_and_ends_the_writes_in_and_behind_a_group(
+    nats_server: NatsServer, connect: Connect
+) -> None:
     transport = await connect(nats_server.url)
     grouper = await grouping(transport)
     nats_server.pause()
-    sent = asyncio.create_task(outcomes(puts(transport, "a")))
+    sent = asyncio.create_task(outcomes([*puts(transport, "a"), put(transport, "refused", expected=99)]))
     await until(lambda: grouper._group, "the group is sent")
     held = asyncio.create_task(outcomes(puts(transport, "b")))
     await until(lambda: grouper._held, "the later writes wait")
-    await transport.close(timeout_s=0.1)
+    closing = asyncio.create_task(transport.close(timeout_s=LONG_S))
     assert {each.__name__ for each in await sent + await held} == {"Closed"}
     assert grouper._timer is None
+    nats_server.resume()
+    await closing
+    assert await put(await connect(nats_server.url), "next") == Stored(stream="kv", sequence=21)
+
+
+async def test_a_condition_sees_that_an_earlier_write_has_displaced_its_message(
+    nats_server: NatsServer, connect: Connect
+) -> None:
+    transport = await connect(nats_server.url)
+    await transport.ensure_stream(replace(spec(max_messages=3), refuse_when_full=False))
+    grouper = fix_costs(transport)
+    first = await put(transport, "old")
+    results = await outcomes([*puts(transport, "a"), put(transport, "old", message_id="new", expected=first.sequence)])
+    assert results == [*stored(2, 10), Conflict]
+    assert grouper.groups == 1
 
 
 async def test_a_write_that_cannot_be_sent_spoils_no_other(nats_server: NatsServer, connect: Connect) -> None:
@@ -363,6 +380,11 @@ async def test_only_a_single_server_from_version_2_15_is_timed_for_groups(
         assert grouper is not None
         may_group = url == nats_server.url and not transport.server_version.startswith("2.14.")
         assert (grouper.costs.fewest < NEVER) == may_group
+        fix_costs(transport)  # A group that is in transit may still reach any server.
+        results = await outcomes([*puts(transport, "b"), put(transport, "c", expected=1)])
+        assert results == [*stored(4, 10), Conflict]
+        assert await outcomes(puts(transport, "d")) == stored(14, 10)
+        assert grouper.groups == 1
 
 
 def timed(single_s: float, round_trip_s: float = 0.0001, weight: int = 64) -> WriteCosts:

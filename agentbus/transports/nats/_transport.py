@@ -324,6 +324,7 @@ class NatsTransport(DomainAccess):
     async def _close(self, timeout_s: float) -> None:
         if self._links.state is LinkState.CLOSED:
             return
+        self._stream.send_held_writes()
         self._links.stop_sending()
         consumptions = list(self._consumptions)
         for consumption in consumptions:

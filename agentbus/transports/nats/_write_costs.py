@@ -73,7 +73,8 @@ class WriteCosts:
             self._groups.append(took_s)
             self._group_timed_s = now
         self._estimate()
-        if now - self._single_timed_s > RENEWAL * max(weight * self.single_s, self.group_s):
+        single_s = min(self.single_s, self.group_s / BATCH_SYNCS)  # A higher estimate stems from a busy moment.
+        if now - self._single_timed_s > RENEWAL * max(weight * single_s, self.group_s):
             self._singles = deque([self.single_s], maxlen=SAMPLES)
             self.fewest = NEVER  # until the next single write has been timed
 

@@ -73,12 +73,16 @@ def group_message(subject: str, body: bytes, headers: Headers) -> GroupMessage |
 class WriteGroup:
     """The writes of one atomic batch, in their order.
 
+    Args:
+        drops_old: Whether the stream drops old messages when it is full, so that any write can change a condition.
+
     Attributes:
         writes: Each write, with the number of the batch's messages up to its end.
         weight, size: The totals of the writes.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, drops_old: bool) -> None:
+        self._drops_old = drops_old
         self.writes: list[tuple[GroupableWrite, int]] = []
         self.weight = 0
         self.size = 0
@@ -100,7 +104,7 @@ class WriteGroup:
         if messages is None or len(self._messages) + len(messages) > MAX_BATCH:
             return False
         for message in messages:
-            if message[3] and self._writes_to(message[3]):
+            if message[3] and (self._drops_old or self._writes_to(message[3])):
                 return False
         self._messages += messages
         self._subjects.update([message[0] for message in messages])

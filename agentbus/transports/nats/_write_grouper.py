@@ -54,12 +54,13 @@ class WriteGrouper:
         groups: The number of groups that the server has stored.
     """
 
-    def __init__(self, wire: JetStreamTransport, inbox: ApiInbox) -> None:
+    def __init__(self, wire: JetStreamTransport, inbox: ApiInbox, *, drops_old: bool) -> None:
         self.costs = WriteCosts()
         self.groups = 0
         self._loop = asyncio.get_running_loop()
         self._wire = wire
         self._inbox = inbox
+        self._drops_old = drops_old
         self._held: list[GroupableWrite] = []  # the writes that have not been sent
         self._held_weight = 0
         self._alone: set[GroupableWrite] = set()  # the unanswered writes that were sent individually
@@ -100,6 +101,13 @@ class WriteGrouper:
         if answered and link is not None and self._wire.shares_syncs:
             now = perf_counter()
             self.costs.time_singles(now, now - sent_s, weight, link.rtt_s)
+
+    def send_all(self) -> None:
+        """Send every waiting write now, because the transport is closing and will not wait for a group's answer."""
+        self.costs.reset()
+        if self._group is not None:
+            self._send_again(self._group, is_open=False)
+        self._send_held()
 
     def lose(self) -> None:
         """Forget all writes and measurements, because the connection has ended. The attempts end elsewhere."""
@@ -145,7 +153,7 @@ class WriteGrouper:
 
     def _send_first(self, writes: list[GroupableWrite]) -> int:
         """Send the first writes that fit into one group, as a group if that pays. Return their number."""
-        group = WriteGroup()
+        group = WriteGroup(drops_old=self._drops_old)
         joined = list(takewhile(group.add, writes))
         if group.weight >= self.costs.fewest and self._send_group(group):
             return len(joined)
