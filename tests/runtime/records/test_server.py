@@ -9,7 +9,7 @@ from agentbus import Node
 from agentbus.agents._repetition import _recorded_attempt
 from agentbus.errors import Conflict
 from agentbus.messaging._durable._records._notices import WORK_HEADER
-from agentbus.messaging._durable._records._stream import FEWEST, RecordStream
+from agentbus.messaging._durable._records._stream import RecordStream
 from agentbus.testing import Cluster
 from bench._harness.nats_server import NatsServer
 from bench._harness.site_network import SiteNetwork
@@ -50,7 +50,7 @@ async def test_record_outlives_a_process_that_is_killed_as_its_message_leaves(ca
 
 
 @pytest.mark.parametrize("servers", [1, 3])
-async def test_writes_share_a_batch_and_each_keeps_its_own_condition(servers, tmp_path):
+async def test_concurrent_writes_each_keep_their_own_condition(servers, tmp_path):
     async with Cluster(servers, folder=tmp_path) as cluster, Node(cluster.url) as node:
         stream = node.bus.shared(RecordStream)
 
@@ -58,12 +58,11 @@ async def test_writes_share_a_batch_and_each_keeps_its_own_condition(servers, tm
             pattern = stream.subject("*", "calls", "s", str(number))
             return stream.write(pattern.replace("*", name), b"x", expected=expected, among=pattern, ttl_s=60)
 
-        firsts = await asyncio.gather(*(write("a", number, 0) for number in range(FEWEST)))
-        seconds = await asyncio.gather(*(write("b", number, firsts[number]) for number in range(FEWEST)))
-        assert (await stream.last("default.seen.b.>")).message_id.endswith(f".{FEWEST - 1}")
+        firsts = await asyncio.gather(*(write("a", number, 0) for number in range(10)))
+        seconds = await asyncio.gather(*(write("b", number, firsts[number]) for number in range(10)))
         outdated = [0, *seconds[1:]]
         thirds = await asyncio.gather(*(write("c", *each) for each in enumerate(outdated)), return_exceptions=True)
-        assert [isinstance(each, Conflict) for each in thirds] == [True] + [False] * (FEWEST - 1)
+        assert [isinstance(each, Conflict) for each in thirds] == [True] + [False] * 9
 
 
 async def test_successor_at_an_offline_site_finds_an_event_that_is_its_own_record(tmp_path, monkeypatch):

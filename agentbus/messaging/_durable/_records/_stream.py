@@ -1,38 +1,33 @@
-"""Reads and writes the messages that hold records of calls.
-
-A server that syncs every write stores one message after another, and needs about as long for an atomic batch of any
-size as for nine single messages. The writes that arrive while others are in flight therefore wait, and share a batch.
-"""
+"""Reads and writes the messages that hold records of calls."""
 
 from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable
 from contextlib import suppress
 from contextvars import Context
-from dataclasses import replace
+from functools import partial
 from typing import NamedTuple
 
 from ...._concurrency._tasks import OwnedTasks, cancel
 from ...._support._storage_defaults import REPLICAS
-from ....errors import AgentBusError, Closed, ConfigurationError, Conflict, PayloadTooLarge, StorageFailed, StorageFull
+from ....errors import AgentBusError, Closed, StorageFailed, StorageFull
 from ....observability._loggers import get_logger
 from ....transports._domains import uplink_hint
-from ....transports._interface import MAX_BATCH, StoredMessage, has_custom_permissions, makes_streams
-from ....transports._stream_specs import StreamLimits, WriteAmong, WriteRefused, is_missing_stream
+from ....transports._interface import StoredMessage, has_custom_permissions, makes_streams
+from ....transports._stream_specs import StreamLimits, WriteRefused, is_missing_stream
 from ..._bus import Bus
 from .._durable_streams import DurableStreams, seen_spec
 from .._record_growth import grow_if_half_full
 
-FEWEST = 10
-"""The number of waiting writes from which a batch is faster than single messages."""
-BATCH_BYTES = 4 << 20
 
-
-class _QueuedWrite(NamedTuple):
-    write: WriteAmong
-    result: asyncio.Future[int]
+class _RecordWrite(NamedTuple):
+    subject: str
+    body: bytes
+    expected: int | None
+    among: str
+    ttl_s: float | None
 
 
 class RecordStream:
@@ -45,9 +40,8 @@ class RecordStream:
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self.streams = DurableStreams(bus.transport, bus.subjects, StreamLimits())
-        self._waiting: list[_QueuedWrite] = []
         self._writing = OwnedTasks()
-        self._is_writing = False
+        self._opening: asyncio.Task[None] | None = None  # the latest attempt to create the stream
         self._is_permitted: bool | None = None
 
     def subject(self, node: str, *tokens: str) -> str:
@@ -97,74 +91,42 @@ class RecordStream:
     ) -> asyncio.Future[int]:
         """Store a message as `Transport.store` does. The result is its sequence number."""
         result: asyncio.Future[int] = self._bus.loop.create_future()
-        write = WriteAmong(subject=subject, body=body, expected=expected, among=among, ttl_s=ttl_s)
-        self._waiting.append(_QueuedWrite(write, result))
-        if not self._is_writing:
-            self._is_writing = True
-            self._writing.spawn(self._write_waiting(), "records of calls: write", context=Context())
+        writing = self._write(_RecordWrite(subject, body, expected, among, ttl_s), result)
+        task = self._writing.spawn(writing, "records of calls: write", context=Context())
+        task.add_done_callback(partial(_fail_if_unfinished, result))
         return result
 
-    async def _write_waiting(self) -> None:
-        group: list[_QueuedWrite] = []
+    async def _write(self, write: _RecordWrite, result: asyncio.Future[int]) -> None:
         try:
-            while group := self._take_group():
-                try:
-                    await self.streams.ensure_seen()
-                    if len(group) < FEWEST or not await self._write_batch(group):
-                        await self._write_each(group)
-                except AgentBusError as error:  # The writes that have arrived meanwhile would wait just as long again.
-                    _fail([*group, *self._waiting], error)
-        finally:
-            self._is_writing = False
-            _fail([*group, *self._waiting], Closed("the node was closed while it recorded a call"))
-            self._waiting.clear()
-
-    def _take_group(self) -> list[_QueuedWrite]:
-        waiting = [each for each in self._waiting if not each.result.done()]
-        count = size = 0
-        while count < min(len(waiting), MAX_BATCH) and size < BATCH_BYTES:
-            size += len(waiting[count].write.body)
-            count += 1
-        self._waiting = waiting[count:]
-        return waiting[:count]
-
-    async def _write_batch(self, group: Sequence[_QueuedWrite]) -> bool:
-        """Return False if the batch was refused, which one of its writes may have caused."""
-        try:
-            writes = [each.write for each in group]
-            stored = await self._bus.transport.store_all(writes, message_id=secrets.token_hex(12))
-        except ConfigurationError, Conflict, PayloadTooLarge, StorageFull, WriteRefused:
-            return False
-        for each, acknowledgement in zip(group, stored, strict=True):
-            if not each.result.done():
-                each.result.set_result(acknowledgement.sequence)
-        return True
-
-    async def _write_each(self, group: Sequence[_QueuedWrite]) -> None:
-        await (self._write_one(group[0]) if len(group) == 1 else asyncio.gather(*map(self._write_one, group)))
-
-    async def _write_one(self, waiting: _QueuedWrite) -> None:
-        try:
+            await self._open()
             try:
-                sequence = await self._store(waiting.write)
+                sequence = await self._store(write)
             except StorageFull:
                 await self._make_room()
-                sequence = await self._store(waiting.write)
+                sequence = await self._store(write)
             except WriteRefused:  # A site allows no time to live until its uplink has brought the migration.
-                if waiting.write.ttl_s is None:
+                if write.ttl_s is None:
                     raise
-                sequence = await self._store(replace(waiting.write, ttl_s=None))
+                sequence = await self._store(write._replace(ttl_s=None))
         except StorageFull:
             command = self._bus.subjects.command("cluster --max-bytes seen=SIZE")
             text = f"a call was not made, because {self.streams.seen} has no room for its record. Run `{command}`."
-            _fail([waiting], StorageFailed(text))  # Unlike `StorageFull`, it lets stored work wait.
+            _fail(result, StorageFailed(text))  # Unlike `StorageFull`, it lets stored work wait.
         except AgentBusError as error:
-            _fail([waiting], error)
+            _fail(result, error)
         else:
-            if not waiting.result.done():
-                waiting.result.set_result(sequence)
+            if not result.done():
+                result.set_result(sequence)
 
-    async def _store(self, write: WriteAmong) -> int:
+    async def _open(self) -> None:
+        """Create the stream. Concurrent writes share one attempt, so that their timeouts do not add up in an outage."""
+        opening = self._opening
+        if opening is None or (opening.done() and (opening.cancelled() or opening.exception())):
+            opening = self._writing.spawn(self.streams.ensure_seen(), "records of calls: open", expected=AgentBusError)
+            self._opening = opening
+        await opening
+
+    async def _store(self, write: _RecordWrite) -> int:
         stored = await self._bus.transport.store(
             write.subject,
             write.body,
@@ -183,11 +145,15 @@ class RecordStream:
                 await grow_if_half_full(self._bus.transport, seen_spec(self._bus.subjects.realm, REPLICAS))
 
 
-def _fail(group: Sequence[_QueuedWrite], error: AgentBusError) -> None:
-    for each in group:
-        if not each.result.done():
-            each.result.set_exception(error)
-            each.result.exception()  # Its handler may have been abandoned, which must not be logged as a lost error.
+def _fail(result: asyncio.Future[int], error: AgentBusError) -> None:
+    if not result.done():
+        result.set_exception(error)
+        result.exception()  # Its handler may have been abandoned, which must not be logged as a lost error.
+
+
+def _fail_if_unfinished(result: asyncio.Future[int], _: object) -> None:
+    if not result.done():
+        _fail(result, Closed("the node was closed while it recorded a call"))
 
 
 async def _unless_missing[T](read: Awaitable[T]) -> T | None:
