@@ -60,6 +60,11 @@ class ChunkedCommit:
         self.stored: dict[Chunks, bytes] = {}
         self.replaced: dict[Chunks, Partition] = {}
 
+    @property
+    def has_chunks(self) -> bool:
+        """Whether the commit stores or deletes any chunks."""
+        return bool(self._loose or self.replaced)
+
     def add_partition(self, partition: Partition) -> None:
         """Delete a partition's loose chunks, and store its outbox if that does not fit into the record."""
         if partition.loose:

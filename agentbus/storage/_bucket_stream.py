@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 
 from .._support._subjects import check_subject
 from ..errors import StorageFull, SubjectError
@@ -27,6 +28,13 @@ class BlindPut(Put):
     """A `Put` without a condition or a time to live, which a batch stores as a `BlindWrite`."""
 
     __slots__ = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FencedPut(Put):
+    """A `Put` whose `expected` is the revision of the key `fence`. It cannot be part of a batch."""
+
+    fence: str
 
 
 class BucketStream:
@@ -67,6 +75,12 @@ class BucketStream:
         if read_metadata is not None and has_offsets(bucket):
             self.revisions = Revisions.from_metadata(self.name, await read_metadata(self.name, self.timeout_s))
 
+    @property
+    def batches_are_slow(self) -> bool:
+        """Whether the transport has measured that two writes in a row take less time than one atomic batch."""
+        are_slow = getattr(self._transport, "_batches_are_slow", None)
+        return are_slow is not None and are_slow(self._prefix)
+
     def now(self) -> float:
         """See `Backend.now`."""
         self._loop = self._loop or asyncio.get_running_loop()
@@ -90,6 +104,7 @@ class BucketStream:
             message_id=write_id,
             headers=headers,
             expected=self._expected(change),
+            among=self.subject(change.fence) if isinstance(change, FencedPut) else "",
             ttl_s=change.ttl_s,
             timeout_s=timeout_s,
         )

@@ -412,6 +412,17 @@ def test_costs_give_the_size_from_which_a_group_pays(
     assert costs.fewest == fewest
 
 
+@pytest.mark.parametrize(
+    ("single_s", "round_trip_s", "are_slow"),
+    [(0.00001, 0.0001, True), (0.002, 0.003, True), (0.0002, 0.003, False), (0.002, 0.05, False)],
+)
+def test_costs_prefer_a_batch_to_two_round_trips_with_a_distant_server(
+    single_s: float, round_trip_s: float, are_slow: bool
+) -> None:
+    assert not WriteCosts().batches_are_slow
+    assert timed(single_s, round_trip_s).batches_are_slow == are_slow
+
+
 def test_costs_recover_from_a_wrong_measurement_of_either_kind() -> None:
     costs = timed(0.01)  # The disk was busy.
     costs.time_group(60.0, 0.005, 64)

@@ -562,6 +562,11 @@ class NatsTransport(DomainAccess):
         self._failed_writes.succeeded(writes[-1].subject)
         return stored
 
+    def _batches_are_slow(self, prefix: str) -> bool:
+        """Return `WriteCosts.batches_are_slow` for the stream whose subjects start with `prefix`."""
+        grouper = self._stream.grouper_for(self._stream.routed(prefix))
+        return grouper is not None and grouper.costs.batches_are_slow
+
     def _write_failed(self, subject: str, error: StorageFailed) -> None:
         if not isinstance(error, Conflict):
             self._failed_writes.failed(subject, str(error))

@@ -55,6 +55,11 @@ class WriteCosts:
         self._refusals = 0
         self._resume_s = -inf
 
+    @property
+    def batches_are_slow(self) -> bool:
+        """Whether two single writes in a row take less time than a batch, which is false for a distant server."""
+        return self._round_trip_s < (BATCH_SYNCS - 2) * min(self.single_s, self.group_s / BATCH_SYNCS) + BATCH_FILES_S
+
     def time_singles(self, now: float, took_s: float, weight: int, round_trip_s: float) -> None:
         """Record the time of a single write. `weight` includes the unanswered writes that were sent before it."""
         self._round_trip_s = min(self._round_trip_s, round_trip_s)

@@ -98,7 +98,7 @@ class WriteGrouper:
         _, sent_s, weight = self._timed
         self._timed = None
         link = self._wire._current_link()  # pyright: ignore[reportPrivateUsage]
-        if answered and link is not None and self._wire.shares_syncs:
+        if answered and link is not None and link.rtt_s and self._wire.shares_syncs:
             now = perf_counter()
             self.costs.time_singles(now, now - sent_s, weight, link.rtt_s)
 
