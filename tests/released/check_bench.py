@@ -29,6 +29,7 @@ ROOT = Path(__file__).parents[2]
         ("bench.growth.jobs", "9c994d1a"),
         ("bench.growth.past_nodes", "9c994d1a"),
         ("bench.storage_rates", "ea65d06c"),
+        ("bench.synced_writes", "e9b7e353"),
         ("bench.votes", "abe12dce"),
         ("bench.votes_restarts", "abe12dce"),
     ],
