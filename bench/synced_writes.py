@@ -183,7 +183,7 @@ def main() -> None:
 
     parser = argparse.ArgumentParser(prog="python -m bench.synced_writes", description=__doc__)
     parser.add_argument("--commit", default="0.5.0", help="the earlier version or commit (default: %(default)s)")
-    parser.add_argument("--rounds", type=int, default=7, help="the number of rounds of each workload (default: 7)")
+    parser.add_argument("--rounds", type=int, default=5, help="the number of rounds of each workload (default: 5)")
     parser.add_argument("--only", default="", metavar="TEXT", help="run only the workloads whose names contain TEXT")
     asked = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
