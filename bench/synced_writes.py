@@ -17,7 +17,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import count
 from pathlib import Path
 from statistics import median
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import nats
 import uvloop
@@ -25,6 +25,9 @@ import uvloop
 from agentbus import Agent, Context, Message, Node, rpc
 from agentbus.entities import Entity, EntityContext
 from agentbus.storage import Bucket
+from bench._harness.checkout import extract
+from bench._harness.nats_server import NatsServer
+from bench._harness.slow_disk import SlowDisk
 
 ROOT = Path(__file__).resolve().parent.parent
 SLOW_S = 0.002
@@ -97,7 +100,8 @@ async def run_callers(call: Callable[[int], Awaitable[object]], callers: int, se
 
 async def serve(url: str, realm: str, role: str) -> None:
     """Measure one round for each line of the standard input."""
-    client, ids = await nats.connect(url), count()
+    ids = count()
+    client: Any = await nats.connect(url)  # pyright: ignore[reportUnknownMemberType]
     jetstream = client.jetstream()
     await jetstream.add_stream(name="raw", subjects=["raw.>"])
     async with Node(url, realm=realm, agents=[Counts(), BucketCounts()] if role == "host" else []) as node:
@@ -122,7 +126,11 @@ async def serve(url: str, realm: str, role: str) -> None:
 async def worker(source: Path, url: str, realm: str, role: str = "caller") -> AsyncGenerator[Measure]:
     """Start a process that imports agentbus from `source`."""
     pipe = asyncio.subprocess.PIPE
-    environment = {**os.environ, "PYTHONPATH": str(source), "SYNCED_WORKER": json.dumps([url, realm, role])}
+    environment = {
+        **os.environ,
+        "PYTHONPATH": f"{source}{os.pathsep}{ROOT}",
+        "SYNCED_WORKER": json.dumps([url, realm, role]),
+    }
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-P", __file__, env=environment, stdin=pipe, stdout=pipe
     )
@@ -162,9 +170,6 @@ async def compare(each: Comparison, sides: tuple[Measure, Measure], rounds: int,
 
 
 async def measure_disk(folder: Path, released: Path, asked: argparse.Namespace, flushes: Callable[[], int]) -> None:
-    from bench._harness.nats_server import NatsServer  # noqa: PLC0415  # Workers may import an earlier release.
-
-    folder.mkdir()
     server = NatsServer(folder, jetstream="sync_interval: always").start()
     async with AsyncExitStack() as stack:
         stack.callback(server.stop)
@@ -178,9 +183,6 @@ async def measure_disk(folder: Path, released: Path, asked: argparse.Namespace, 
 
 
 def main() -> None:
-    from bench._harness.checkout import extract  # noqa: PLC0415
-    from bench._harness.slow_disk import SlowDisk  # noqa: PLC0415
-
     parser = argparse.ArgumentParser(prog="python -m bench.synced_writes", description=__doc__)
     parser.add_argument("--commit", default="0.5.0", help="the earlier version or commit (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=5, help="the number of rounds of each workload (default: 5)")
@@ -189,6 +191,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         folder, disk = Path(name), SlowDisk(SLOW_S)
         extract(asked.commit, folder)
+        for each in ("local", "slow"):
+            (folder / each).mkdir()
         asyncio.run(measure_disk(folder / "local", folder, asked, lambda: 0))
         disk.run(measure_disk(folder / "slow", folder, asked, lambda: disk.flushes))
 

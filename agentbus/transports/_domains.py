@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 
 from .._support._storage_defaults import STORAGE_S, UPLINK_S
 from ._interface import Transport
-from ._stream_specs import StreamState
+from ._stream_specs import StreamSpec, StreamState
 
 EXPECTED_STREAM = "Nats-Expected-Stream"
 NO_STREAM = "agentbus.probe"
@@ -97,3 +97,9 @@ def uplink_hint(transport: Transport) -> str:
 def storage_timeout_s(transport: Transport, timeout_s: float = STORAGE_S) -> float:
     """Return `timeout_s`, but shorten the default if the streams are behind an uplink or JetStream is disabled."""
     return UPLINK_S if timeout_s is STORAGE_S and uplink_hint(transport) else timeout_s
+
+
+def allow_groups(transport: Transport, spec: StreamSpec) -> None:
+    """Let concurrent writes share their syncs in a stream for which this node may not call `ensure_stream`."""
+    if (allow := getattr(transport, "_allow_groups", None)) is not None:
+        allow(spec)

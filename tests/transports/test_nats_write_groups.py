@@ -7,6 +7,7 @@ import random
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -20,6 +21,7 @@ from agentbus.transports.nats._transport import NatsTransport
 from agentbus.transports.nats._write_costs import NEVER, WriteCosts
 from agentbus.transports.nats._write_grouper import WriteGrouper
 from bench._harness.nats_server import NatsServer
+from bench._harness.site_network import SiteNetwork
 
 from .conftest import Connect
 from .nats_world import Proxy, until
@@ -366,6 +368,26 @@ async def test_publishes_are_grouped_in_the_log_of_an_earlier_release(
         assert grouper.groups >= 3
     assert [each.sequence for each in places] == list(range(2, 122))
     assert len({each.body for each in await contents(earlier, log.name)}) == 121
+
+
+@pytest.mark.slow
+async def test_grouped_events_of_a_member_at_a_site_reach_the_hub_once_and_in_order(tmp_path: Path) -> None:
+    async with SiteNetwork(tmp_path, secure=True) as network, network.node("north", "shop") as shop:
+        await shop.publish(Note(number=0), durable=True)
+        grouper = fix_costs(shop.transport, "default.log.a")
+        network.uplinks["north"].cut()
+        await asyncio.gather(*(shop.publish(Note(number=each), durable=True) for each in range(1, 40)))
+        assert grouper.groups > 0
+        network.uplinks["north"].restore()
+        async with network.connection("hub") as hub:
+            copies: list[StoredMessage] = []
+            following = await hub.follow(
+                shop.streams.log, [shop.subjects.durable("tests.groups.Note")], copies.append, after=0
+            )
+            await until(lambda: len(copies) >= 40, "the hub has the events")
+            following.stop()
+        frames = [shop.bus.reading.open(each.subject, each.body, "", "", True)[0] for each in copies]
+        assert [Note.FromString(each.payloads[0]).number for each in frames] == list(range(40))
 
 
 async def test_only_a_single_server_from_version_2_15_is_timed_for_groups(

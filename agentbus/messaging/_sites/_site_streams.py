@@ -29,7 +29,7 @@ from dataclasses import fields, replace
 from ..._support._storage_defaults import default, is_default
 from ..._support._subjects import type_token
 from ...errors import ContentNotFound
-from ...transports._domains import DomainTransport
+from ...transports._domains import DomainTransport, allow_groups
 from ...transports._interface import Transport
 from ...transports._stream_size import CHOSEN_KEY, GROWN_KEY
 from ...transports._stream_specs import StreamLimits, StreamSource, StreamSpec
@@ -93,6 +93,7 @@ async def ensure_pair(transport: Transport, outbox: StreamSpec, copy: StreamSpec
     """
     assert isinstance(transport, DomainTransport)
     if not getattr(transport, "makes_streams", True):
+        allow_groups(transport, outbox)
         return False
     old = await transport.stream_layout(copy.name)
     if old is None or not old.subjects:

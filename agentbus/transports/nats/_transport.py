@@ -562,6 +562,9 @@ class NatsTransport(DomainAccess):
         self._failed_writes.succeeded(writes[-1].subject)
         return stored
 
+    def _allow_groups(self, spec: StreamSpec) -> None:
+        self._stream.allow_groups(spec)
+
     def _batches_are_slow(self, prefix: str) -> bool:
         """Return `WriteCosts.batches_are_slow` for the stream whose subjects start with `prefix`."""
         grouper = self._stream.grouper_for(self._stream.routed(prefix))
