@@ -25,7 +25,7 @@ from ..._concurrency._tasks import cancel, cancel_and_wait, spawn
 from ..._support._storage_defaults import HISTORY_S, REPLICAS, default
 from ..._support._subjects import worker_name, worker_number
 from ...errors import AgentBusError, StorageFailed, error_text
-from ...transports._domains import DomainTransport
+from ...transports._domains import DomainTransport, allow_groups
 from ...transports._interface import Consumption, Inspecting, RestrictedTransport, Transport
 from ...transports._stream_specs import StoredMessage, StreamLimits, StreamSpec, StreamState
 from ...transports._unguessable_ids import unguessable_id
@@ -62,7 +62,9 @@ _PRIVATE = "_agentbus_private"
 def history_spec(realm: str, replicas: int = REPLICAS) -> StreamSpec:
     """Describe the history stream. When it is full, it drops its oldest entries."""
     limits = StreamLimits(max_bytes=default(HISTORY_BYTES), max_age_s=default(HISTORY_S), replicas=replicas)
-    return StreamSpec(name=f"agentbus_{realm}_history", subjects=(f"{realm}.history.>",), limits=limits, shrink=False)
+    return StreamSpec(
+        name=f"agentbus_{realm}_history", subjects=(f"{realm}.history.>",), limits=limits, batches=True, shrink=False
+    )
 
 
 async def ensure_history(transport: Transport, realm: str, replicas: int = REPLICAS) -> None:
@@ -70,6 +72,8 @@ async def ensure_history(transport: Transport, realm: str, replicas: int = REPLI
     spec = placed_history(await locate(transport, realm), history_spec(realm, replicas))
     if getattr(transport, "makes_streams", True):  # otherwise the node may not even ask for the stream's state
         await transport.ensure_stream(spec, timeout_s=STORE_S)
+    else:
+        allow_groups(transport, spec)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
