@@ -52,6 +52,7 @@ from .._interface import (
 from ._broker_url import Endpoint, servers
 from ._connection import NatsConnection, too_large
 from ._domain_access import DomainAccess
+from ._handshake import version_of
 from ._jetstream import ApiError, JetStream
 from ._jetstream_api_requests import ACK, Question
 from ._ordered_consumer import OrderedConsumer
@@ -323,6 +324,7 @@ class NatsTransport(DomainAccess):
     async def _close(self, timeout_s: float) -> None:
         if self._links.state is LinkState.CLOSED:
             return
+        self._stream.send_held_writes()
         self._links.stop_sending()
         consumptions = list(self._consumptions)
         for consumption in consumptions:
@@ -423,7 +425,7 @@ class NatsTransport(DomainAccess):
             link.check_room()
         heads, limit, lines = self._heads, self._links.max_payload, list[bytes]()
         for subject, body, reply, block in questions:
-            if self._restricted:
+            if self._restricted and reply:
                 self._denials.asked(subject, reply)
             head = heads.get(subject) or self._head(subject)
             size = len(block) + len(body)
@@ -560,6 +562,14 @@ class NatsTransport(DomainAccess):
         self._failed_writes.succeeded(writes[-1].subject)
         return stored
 
+    def _allow_groups(self, spec: StreamSpec) -> None:
+        self._stream.allow_groups(spec)
+
+    def _batches_are_slow(self, prefix: str) -> bool:
+        """Return `WriteCosts.batches_are_slow` for the stream whose subjects start with `prefix`."""
+        grouper = self._stream.grouper_for(self._stream.routed(prefix))
+        return grouper is not None and grouper.costs.batches_are_slow
+
     def _write_failed(self, subject: str, error: StorageFailed) -> None:
         if not isinstance(error, Conflict):
             self._failed_writes.failed(subject, str(error))
@@ -576,6 +586,11 @@ class NatsTransport(DomainAccess):
             if self._is_only_server:  # The node may have connected to another server meanwhile.
                 return self._seen(stream, found)
         return self._seen(stream, await self._reading.last_confirmed(stream, subject, timeout_s))
+
+    @property
+    def shares_syncs(self) -> bool:
+        """See `JetStreamTransport.shares_syncs`. Only a single server from version 2.15 syncs a batch as a whole."""
+        return self._is_only_server and version_of(self.server_version) >= (2, 15)
 
     @property
     def _is_only_server(self) -> bool:
