@@ -4,9 +4,9 @@ The task queues store their tasks and results in Redis, which runs without persi
 The parts ``unequal`` and ``equal`` time long jobs in a farm of workers, and ``deployments`` replaces the workers under
 load. farm.py and rolling_deployments.py describe their methods.
 
-The part ``turns`` compares the CPU time of a durable turn with DBOS on PostgreSQL, and ``cluster-turns`` compares it
-with agentbus 0.4.0 on three servers. turns.py describes their method. The parts ``workflows`` and ``limits`` compare
-submitted turns, signals and limits with DBOS, and are described in workflows.py and limits.py.
+The part ``turns`` compares the rate of durable turns with DBOS on PostgreSQL, and counts the syncs. ``cluster-turns``
+compares their CPU time with agentbus 0.4.0 on three servers. turns.py describes both methods. The parts ``workflows``
+and ``limits`` compare submitted turns, signals and limits with DBOS, and are described in workflows.py and limits.py.
 
 In the part ``rates``, each system has one client process and two worker processes. The task adds 1 to a number, and the
 client checks every result.
@@ -167,7 +167,7 @@ async def run_part(part: str, options: argparse.Namespace, redis: str, python: s
         if part == "deployments":
             return [await rolling_deployments.measure(ground)]
         if part == "turns":
-            return await turns.against_dbos(ground, rounds)
+            return await asyncio.to_thread(turns.against_dbos, ground, rounds)
         if part == "workflows":
             return await workflows.compare(ground, rounds)
         if part == "limits":

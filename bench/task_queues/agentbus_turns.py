@@ -1,15 +1,15 @@
-"""A durable turn with three steps, with the default settings. This module also runs with 0.4.0."""
+"""A durable turn with three steps, of which 64 can run at once. This module also runs with 0.4.0."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from functools import partial
+from itertools import count
 from typing import Any
 
 from agentbus import Agent, Context, Message, Node, rpc
 
 from ..child import Channel
-from .client import LIFETIME_S, TIMEOUT_S, concurrently, serve_rounds
+from .client import LIFETIME_S, TIMEOUT_S, serve_callers
 
 
 class Number(Message, package="bench.turns"):
@@ -21,7 +21,7 @@ async def increment(number: int) -> int:
 
 
 class Adder(Agent):
-    @rpc(Number, Number, durable=True, join=lambda parts: parts[-1])
+    @rpc(Number, Number, durable=True, concurrency=64, join=lambda parts: parts[-1])
     async def add(self, number: Number, ctx: Context) -> AsyncIterator[Number]:
         value = number.value
         for name in ("first", "second", "third"):
@@ -35,9 +35,12 @@ async def host(channel: Channel, url: str) -> dict[str, Any]:
         return await channel.told(timeout_s=LIFETIME_S)
 
 
-async def client(channel: Channel, url: str) -> dict[str, Any]:
+async def client(channel: Channel, url: str, has_ids: bool) -> dict[str, Any]:
+    ids = count()
+
     async def turn(number: int) -> int:
-        return (await node.request(Number(value=number), Number, to="adder", timeout_s=TIMEOUT_S)).value
+        options: dict[str, Any] = {"id": f"turn-{next(ids)}"} if has_ids else {}
+        return (await node.request(Number(value=number), Number, to="adder", timeout_s=TIMEOUT_S, **options)).value
 
     async with Node(url) as node:
-        return await serve_rounds(channel, partial(concurrently, turn), added=3)
+        return await serve_callers(channel, turn, added=3)

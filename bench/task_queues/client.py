@@ -44,6 +44,26 @@ async def serve_rounds(
     return {}
 
 
+async def serve_callers(channel: Channel, call: Callable[[int], Awaitable[int]], added: int) -> dict[str, Any]:
+    """Like `serve_rounds`, but each of the concurrent callers makes its next call as soon as it has a result."""
+
+    async def caller(until_s: float) -> int:
+        done = 0
+        while time.perf_counter() < until_s:
+            if (result := await call(done)) != done + added:
+                raise RuntimeError(f"the call with {done} returned the wrong result {result}")
+            done += 1
+        return done
+
+    await call(0)
+    channel.ready()
+    while order := await channel.told(timeout_s=LIFETIME_S):
+        start_s = time.perf_counter()
+        done = sum(await asyncio.gather(*(caller(start_s + order["seconds"]) for _ in range(order["width"]))))
+        channel.tell("round", rate=done / (time.perf_counter() - start_s), count=done)
+    return {}
+
+
 async def when_due(load: Sequence[Arrival]) -> AsyncIterator[tuple[float, float]]:
     """Yield the due time and the size of each job. Jobs are timed from then, so a slow client hides no delay."""
     start_s = time.monotonic()

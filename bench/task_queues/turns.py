@@ -1,15 +1,24 @@
-"""The CPU time of a durable turn with three steps, compared with a workflow of DBOS and with an earlier release.
+"""A durable turn with three steps, compared with a workflow of DBOS and with an earlier release.
 
-Each step adds 1 to a number, and the client checks every result. The CPU time is the sum over the client, the hosts and
-the servers. Each system has its own servers, and the systems alternate within each round. Neither side removes old
-journals during the measurement.
+Each step adds 1 to a number, and the client checks every result. Each caller starts its next turn when it has a result.
+Each system has its own servers, and the systems alternate within each round. Neither side removes old journals during
+the measurement.
 
-agentbus has a separate client process. DBOS runs its workflows in the client's process, without a queue, which is its
-cheapest mode. All servers have their default settings, so PostgreSQL syncs each commit to disk, and NATS does not.
+Against DBOS, both servers sync each write to disk, and each request has an id. agentbus has a separate client process.
+DBOS runs its workflows in the client's process, without a queue, which is its cheapest mode. There are three passes:
+
+* The rates on this machine's disk.
+* The rates and the syncs on a slow disk, which adds 2 ms to each sync. This needs Linux.
+* The syncs without that delay. Counting slows each sync a little, so this pass reports no rates.
+
+The syncs are all those of the server, including the realm's history and the positions of consumers.
+
+Against the earlier release, the figure is the CPU time of the client, the hosts and the servers, which do not sync.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
@@ -22,13 +31,23 @@ from agentbus.testing import Cluster
 from .._harness.frame import Comparison, Figure, Ground, Measures, Outcome, Side, measure
 from .._harness.postgres import running_postgres
 from .._harness.processes import ROOT, Child
+from .._harness.slow_disk import SlowDisk
 from .programs import start_child
+from .workflow_fleet import SYNC
 
-WIDTHS = (1, 16)
-"""The numbers of concurrent turns."""
-ROUND_S = 3.0
+ROUND_S = 2.0
+SLOW_S = 0.002
+SETTLE_S = 0.6
+"""Seconds after a round in which its delayed writes are still counted."""
+RATE_BARS = {1: 1.0, 16: None, 64: 2.0}
+"""The required ratio to DBOS, by the number of concurrent turns."""
+SLOW_RATE_BARS = {1: 1.0, 16: 1.5, 64: 1.5}
+SYNC_BARS = {1: 6.0, 64: 2.0}
+"""The most syncs for each turn."""
+CLUSTER_WIDTHS = (1, 16)
 
-System = Callable[[int, Ground], Awaitable[Measures]]
+type System = Callable[[int, Ground], Awaitable[Measures]]
+type Bars = dict[int, list[Comparison]]
 
 
 def cpu_s(roots: set[psutil.Process]) -> float:
@@ -41,62 +60,94 @@ def cpu_s(roots: set[psutil.Process]) -> float:
     return total_s
 
 
-async def run_round(client: Child, processes: set[psutil.Process], width: int, ground: Ground) -> Measures:
-    before_s = cpu_s(processes)
+async def run_round(client: Child, width: int, ground: Ground) -> Measures:
     client.tell(width=width, seconds=ROUND_S / 10 if ground.quick else ROUND_S)
-    count = (await client.expect("round"))["count"]
+    return await client.expect("round")
+
+
+async def with_cpu_time(system: System, processes: set[psutil.Process], width: int, ground: Ground) -> Measures:
+    before_s = cpu_s(processes)
+    count = (await system(width, ground))["count"]
     return {"cpu_ms": 1000 * (cpu_s(processes) - before_s) / count}
 
 
-async def start_agentbus(stack: AsyncExitStack, packages: Path, servers: int, hosts: int) -> System:
-    others = set(psutil.Process().children())
-    cluster = await stack.enter_async_context(Cluster(servers))
+async def with_syncs(system: System, disk: SlowDisk, width: int, ground: Ground) -> Measures:
+    before = disk.flushes
+    measures = await system(width, ground)
+    await asyncio.sleep(SETTLE_S)
+    return {**measures, "syncs": (disk.flushes - before) / measures["count"]}
+
+
+async def start_agentbus(stack: AsyncExitStack, packages: Path, url: str, hosts: int, *, has_ids: bool) -> System:
     for _ in range(hosts):
-        await start_child(stack, "agentbus_turns:host", packages=packages, url=cluster.url)
-    client = await start_child(stack, "agentbus_turns:client", packages=packages, url=cluster.url)
-    return partial(run_round, client, set(psutil.Process().children()) - others)
+        await start_child(stack, "agentbus_turns:host", packages=packages, url=url)
+    client = await start_child(stack, "agentbus_turns:client", packages=packages, url=url, has_ids=has_ids)
+    return partial(run_round, client)
 
 
-async def start_dbos(stack: AsyncExitStack, python: str) -> System:
-    server = stack.enter_context(running_postgres())
-    client = await start_child(stack, "dbos_side:client", python, url=server.url())
-    return partial(run_round, client, {psutil.Process(client.pid), psutil.Process(server.pid)})
+async def start_on_cluster(stack: AsyncExitStack, packages: Path, hosts: int) -> System:
+    others = set(psutil.Process().children())
+    cluster = await stack.enter_async_context(Cluster(3))
+    system = await start_agentbus(stack, packages, cluster.url, hosts, has_ids=False)
+    return partial(with_cpu_time, system, set(psutil.Process().children()) - others)
 
 
-async def compare(systems: dict[str, System], setup: str, bar: float, ground: Ground, rounds: int) -> list[Outcome]:
-    ours, theirs = systems
-    ratio = Comparison(title=theirs, measure="cpu_ms", unit="ms", ours=ours, theirs=theirs, better="less", bar=bar)
+async def compare(systems: dict[str, System], setup: str, bars: Bars, ground: Ground, rounds: int) -> list[Outcome]:
     for warm_up in systems.values():
-        await warm_up(max(WIDTHS), ground)
+        await warm_up(max(bars), ground)
     figures = [
         Figure(
             name=f"{setup}, {width} at a time",
-            title=f"CPU time of a turn, {setup}, {width} at a time",
-            method="The CPU time of all processes, including the servers, is divided by the number of turns.",
+            title=f"Turns with three steps, {setup}, {width} at a time",
+            method="Each caller starts its next turn when it has a result.",
             sides=tuple(Side(name, partial(system, width)) for name, system in systems.items()),
-            comparisons=(ratio,),
+            comparisons=tuple(comparisons),
         )
-        for width in WIDTHS
+        for width, comparisons in bars.items()
     ]
     return [await measure(figure, ground, rounds) for figure in figures]
 
 
-async def against_dbos(ground: Ground, rounds: int) -> list[Outcome]:
+async def on_one_disk(setup: str, bars: Bars, disk: SlowDisk | None, ground: Ground, rounds: int) -> list[Outcome]:
     async with AsyncExitStack() as stack:
-        systems = {
-            "agentbus": await start_agentbus(stack, ground.release or ROOT, servers=1, hosts=1),
-            "DBOS": await start_dbos(stack, ground.peers("dbos")),
-        }
-        return await compare(systems, "one server", 0.5, ground, rounds)
+        server = await stack.enter_async_context(Cluster(1, settings=SYNC))
+        systems = {"agentbus": await start_agentbus(stack, ground.release or ROOT, server.url, 1, has_ids=True)}
+        if any(comparison.theirs for comparisons in bars.values() for comparison in comparisons):
+            url = stack.enter_context(running_postgres()).url()
+            systems["DBOS"] = partial(
+                run_round, await start_child(stack, "dbos_side:client", ground.peers("dbos"), url=url)
+            )
+        if disk is not None:
+            systems = {name: partial(with_syncs, system, disk) for name, system in systems.items()}
+        return await compare(systems, setup, bars, ground, rounds)
+
+
+def against_dbos(ground: Ground, rounds: int) -> list[Outcome]:
+    """Run the three passes. Call this in a thread without an event loop."""
+    rate = partial(Comparison, title="DBOS", measure="rate", unit="turns/s", ours="agentbus", theirs="DBOS")
+    syncs = partial(Comparison, title="syncs for each turn", measure="syncs", unit="", ours="agentbus", better="less")
+    rate_bars = {width: [rate(bar=bar)] for width, bar in RATE_BARS.items()}
+    slow_bars = {width: [rate(bar=bar), syncs(bar=SYNC_BARS.get(width))] for width, bar in SLOW_RATE_BARS.items()}
+    sync_bars = {width: [syncs(bar=bar)] for width, bar in SYNC_BARS.items()}
+    slow = SlowDisk(SLOW_S)
+    counted = SlowDisk(0.0)
+    return [
+        *asyncio.run(on_one_disk("local disk", rate_bars, None, ground, rounds)),
+        *slow.run(on_one_disk("slow disk", slow_bars, slow, ground, rounds)),
+        *counted.run(on_one_disk("local disk with counting", sync_bars, counted, ground, min(rounds, 3))),
+    ]
 
 
 async def against_release(ground: Ground, rounds: int, version: str, packages: Path) -> list[Outcome]:
+    theirs = f"agentbus {version}"
+    cpu = Comparison(title=theirs, measure="cpu_ms", unit="ms", ours="agentbus", theirs=theirs, better="less", bar=0.8)
+    bars = {width: [cpu] for width in CLUSTER_WIDTHS}
     outcomes: list[Outcome] = []
     for hosts in (1, 4):
         async with AsyncExitStack() as stack:
             systems = {
-                "agentbus": await start_agentbus(stack, ground.release or ROOT, servers=3, hosts=hosts),
-                f"agentbus {version}": await start_agentbus(stack, packages, servers=3, hosts=hosts),
+                "agentbus": await start_on_cluster(stack, ground.release or ROOT, hosts),
+                theirs: await start_on_cluster(stack, packages, hosts),
             }
-            outcomes += await compare(systems, f"three servers, hosts: {hosts}", 0.8, ground, rounds)
+            outcomes += await compare(systems, f"three servers, hosts: {hosts}", bars, ground, rounds)
     return outcomes

@@ -1,7 +1,8 @@
 """Turns a submitted request into a turn, when the method's consumer delivers it.
 
 The submitted event is also the event of the turn, so it stays in the log until the turn ends. The host creates the
-journal and the receipt in one commit. If the receipt names another turn, the request joins that turn instead.
+journal and then the receipt, as for any request with an id. If the receipt names another turn, the request joins that
+turn instead. `JournalSweeper` removes a journal that has not got the receipt.
 """
 
 from __future__ import annotations
@@ -13,29 +14,21 @@ from hashlib import sha256
 from ...agents._behavior_specs import RpcSpec, is_cron_request
 from ...agents._handler_context import Context, bus_of, host_of
 from ...errors import Conflict, StorageFailed, StorageFull, Unauthorized
-from ...messaging._bus import Bus
 from ...messaging._encoding._serialization import full_name
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed, read_confirmed
-from .._store_interface import Put
 from ._addresses import TurnAddress, plain_receipt_key
 from ._admission import admit_start, is_from_turn
 from ._caller_checks import admission_of, encode_admission
-from ._codec import FORMAT, CancelTurn, TurnAdmission, TurnAsked, TurnReceipt, encode_owner
+from ._codec import FORMAT, CancelTurn, TurnAdmission, TurnAsked, TurnReceipt
 from ._journal_store import JournalStore
 from ._journal_writer import key_of
+from ._lost_journals import renew_unclaimed
 from ._model import missing, not_from_schedule
 from ._submitted_events import SubmittedEvents
 from ._submitting import other_request
 from ._turn_receipts import chosen_receipt_key
 from ._turn_runner import FRESH_S, has_started
-
-CONCURRENT_COMMITS = 8
-"""A stream accepts only 50 unfinished commits, from all nodes together."""
-
-
-def _commit_slots(_bus: Bus) -> asyncio.Semaphore:
-    return asyncio.Semaphore(CONCURRENT_COMMITS)
 
 
 async def accept(ctx: Context, asked: TurnAsked, spec: RpcSpec) -> bool:
@@ -76,7 +69,7 @@ async def accept(ctx: Context, asked: TurnAsked, spec: RpcSpec) -> bool:
     assert delivery is not None
     if delivery.attempt == 1 and ctx.clock() - delivery.stored_s <= FRESH_S:
         with suppress(Conflict):
-            await _create(ctx, bucket, asked, spec, (0, 0))
+            await _create(ctx, bucket, asked, spec, 0)
             return True
     while True:
         with suppress(Conflict):
@@ -109,8 +102,8 @@ async def _new_receipt(
 async def _create_or_join(ctx: Context, bucket: Bucket, address: TurnAddress, asked: TurnAsked, spec: RpcSpec) -> bool:
     """Raises `Conflict` if the receipt or the journal has changed meanwhile."""
     key = key_of(ctx.me, asked.id)
-    (revision, stored), (first_revision, first) = await asyncio.gather(
-        read_confirmed(bucket, asked.receipt.place), read_confirmed(bucket, f"{key}.0")
+    (revision, stored), first = await asyncio.gather(
+        read_confirmed(bucket, asked.receipt.place), get_confirmed(bucket, f"{key}.0")
     )
     earlier = TurnReceipt.FromString(stored or b"")
     if earlier.turn == asked.id and first is not None:
@@ -123,9 +116,11 @@ async def _create_or_join(ctx: Context, bucket: Bucket, address: TurnAddress, as
                 raise other_request(address)
             await _join(ctx, bucket, asked, earlier, revision)
         return False
-    if first is None and await _has_expired(ctx):
+    if await _has_expired(ctx):  # A journal may be left from a race that this request has lost.
         return False
-    await _create(ctx, bucket, asked, spec, (first_revision if first is None else None, revision))
+    if first is not None:  # Without a receipt, the sweeper could remove it now.
+        await renew_unclaimed(bus_of(ctx), bucket, key)
+    await _create(ctx, bucket, asked, spec, revision)
     return True
 
 
@@ -158,22 +153,14 @@ async def _join(ctx: Context, bucket: Bucket, asked: TurnAsked, earlier: TurnRec
     await ctx.publish(starter, topic=f"{ctx.me}.{joined.behavior}", durable=True)
 
 
-async def _create(
-    ctx: Context, bucket: Bucket, asked: TurnAsked, spec: RpcSpec, revisions: tuple[int | None, int]
-) -> None:
-    """Store the journal's first value and the receipt, which must still have these revisions.
-
-    The first revision is None if that value exists. Readers take the newest value for the last, so it must stay old.
-    """
-    bus, receipt = bus_of(ctx), asked.receipt
-    await admit_start(ctx, asked, await bus.shared(JournalStore).journal(ctx.me, asked.id))
-    first = encode_owner(receipt.owner, turn=asked.id, reader_inbox=bus.inbox, receipt_key=receipt.place)
-    writes = [Put(receipt.place, receipt.SerializeToString(), revisions[1])]
-    if revisions[0] is not None:
-        writes.append(Put(f"{key_of(ctx.me, asked.id)}.0", first + admission_of(ctx, spec.name, asked), revisions[0]))
+async def _create(ctx: Context, bucket: Bucket, asked: TurnAsked, spec: RpcSpec, revision: int) -> None:
+    """Begin the journal, and store the receipt. Raises `Conflict` unless the receipt still has this revision."""
+    receipt = asked.receipt
+    journal = await bus_of(ctx).shared(JournalStore).journal(ctx.me, asked.id, admission_of(ctx, spec.name, asked))
+    await admit_start(ctx, asked, journal)
     try:
-        async with bus.shared(_commit_slots):
-            await bucket.commit(writes)
+        await journal.begin(receipt.owner, receipt.place)
+        await bucket.update(receipt.place, receipt.SerializeToString(), revision)
     except StorageFull as error:  # Unlike this error, `StorageFailed` lets the event wait.
         raise StorageFailed(f"turn {asked.id} waits until there is room: {error}") from error
 

@@ -34,6 +34,8 @@ class JournalStore:
 
     async def bucket(self) -> Bucket:
         """Return the bucket, which is created on first use. Raises `StorageFailed`, `Unauthorized`."""
+        if self._bucket is not None:
+            return self._bucket
         async with self._lock:
             if self._bucket is None:
                 self._bucket = await UnconfirmedBucket.open(
