@@ -1,15 +1,17 @@
-"""A signal and a submission take few serial round trips to the broker, and no shortcut trusts a stale watch."""
+"""A turn, a signal and a submission take few serial round trips to the broker, and no shortcut trusts a stale watch."""
 
 import asyncio
 
 import pytest
 
+from agentbus import Agent, rpc
 from agentbus.errors import StorageFailed
 from agentbus.storage._store_interface import Entry
 from agentbus.storage.turns._codec import WaitingTurn
 from agentbus.storage.turns._journal_writer import TurnJournal
 from agentbus.storage.turns._parked_turns import ParkedTurns, ParkedTurnsByBehavior
 from agentbus.testing import Simulation
+from agentbus.transports.memory import MemoryTransport
 from tests.entities.journal import simulated
 
 from .signalling import DAY_S, Case, Decision, receiving, reviewer, started, status, texts
@@ -54,6 +56,36 @@ def test_submit_reads_only_if_its_id_can_be_in_use(chosen, expected):
         return round_trips(sim.now() - sent_s)
 
     assert Simulation().run(scenario) == expected
+
+
+class Reviewer(Agent):
+    @rpc(Case, Decision, durable=True)
+    async def review(self, _, ctx):
+        for name in "abc":
+            await ctx.step(name, asyncio.sleep, 0)
+        return Decision()
+
+
+@pytest.mark.parametrize(("how", "writes"), [("request", 7), ("request with an id", 8), ("submit", 8)])
+@simulated
+async def test_turn_with_three_steps_needs_only_single_writes_until_its_end(sim, monkeypatch, how, writes):
+    def recording(name):
+        operation = getattr(MemoryTransport, name)
+        return lambda *arguments, **options: calls.append(name) or operation(*arguments, **options)
+
+    calls = []
+    node = await sim.node("host", agents=[Reviewer()])
+    await (await node.submit(Reviewer.review, Case(), to="reviewer")).result()
+    await node.request(Reviewer.review, Case(), to="reviewer")
+    await sim.sleep(0.1)
+    for name in ("store", "store_all", "last", "last_confirmed", "after"):
+        monkeypatch.setattr(MemoryTransport, name, recording(name))
+    if how == "submit":
+        await node.submit(Reviewer.review, Case(), to="reviewer")
+    else:
+        await node.request(Reviewer.review, Case(), to="reviewer", id=None if how == "request" else "7")
+    await sim.sleep(0.01)  # The history's entry follows later.
+    assert calls == ["store"] * writes + ["after"] * (how == "submit")  # This read finds the turns that await it.
 
 
 def stop_watch(sim, monkeypatch, *, is_woken):

@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from agentbus import Node, Refused, StreamLimits
+from agentbus._inspection._turns import TurnFinder
 from agentbus.errors import SchemaMismatch
 from agentbus.messaging._encoding._idempotency import chosen_request_id
 from agentbus.storage.turns import TurnNotFound
@@ -16,6 +17,7 @@ from agentbus.storage.turns._handle import named_handle
 from agentbus.storage.turns._journal_feed import JournalFeeds
 from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.storage.turns._journal_sweeper import JournalSweeper
+from agentbus.storage.turns._journal_writer import TurnJournal
 from agentbus.storage.turns._submitting import submit_request
 from agentbus.testing import Simulation
 from tests.entities.journal import simulated
@@ -230,4 +232,60 @@ async def test_accepted_request_outlasts_a_crash_before_its_first_run(sim, monke
     await JournalSweeper(sweeper.bus, "shop").sweep(await sweeper.bus.shared(JournalStore).bucket())
     await host(sim, kind, "b")
     await turn.result()
+    assert charges == ["boat"]
+
+
+def pause_before_receipt(monkeypatch):
+    """Pause the next acceptance when it has begun its journal. Return the event that lets it continue."""
+    resumed, begin = asyncio.Event(), TurnJournal.begin
+
+    async def begin_and_pause(*arguments):
+        monkeypatch.setattr(TurnJournal, "begin", begin)
+        result = await begin(*arguments)
+        await resumed.wait()
+        return result
+
+    monkeypatch.setattr(TurnJournal, "begin", begin_and_pause)
+    return resumed
+
+
+@pytest.mark.parametrize("downtime_s", [0, 2 * DAY_S])
+@simulated
+async def test_request_outlasts_a_crash_and_a_sweep_between_its_journal_and_its_receipt(sim, monkeypatch, downtime_s):
+    kind = counting_shop(charges := [])
+    web = await sim.node("web")
+    await host(sim, kind)
+    pause_before_receipt(monkeypatch)
+    turn = await submit(web, kind)
+    await sim.sleep(1)
+    sim.crash("a")
+    await sim.skip(downtime_s)
+    resumed = pause_before_receipt(monkeypatch)
+    await host(sim, kind, "b")
+    await sim.sleep(30)
+    await JournalSweeper(web.bus, "shop").sweep(await web.bus.shared(JournalStore).bucket())
+    resumed.set()
+    await sim.sleep(30)
+    assert (charges, await status(turn)) == (["boat"], "completed")
+
+
+@simulated
+async def test_submission_that_loses_its_receipt_to_a_request_never_runs(sim, monkeypatch):
+    kind = counting_shop(charges := [])
+    web = await sim.node("web")
+    await host(sim, kind)
+    resumed = pause_before_receipt(monkeypatch)
+    turn = await submit(web, kind)
+    await sim.sleep(0.1)
+    await web.request(kind.sell, BOAT, to="shop", id="7")
+    resumed.set()
+    await sim.sleep(1)
+    assert await status(turn) == "completed"
+    assert not await (await TurnFinder.open(web)).unfinished()
+    await sim.skip(DAY_S + 7200)
+    await sim.sleep(600)
+    await sim.stop("a")
+    sim.broker.exchange._storage._consumers.clear()
+    await host(sim, kind, "b")
+    await sim.sleep(60)
     assert charges == ["boat"]
