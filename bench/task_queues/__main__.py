@@ -48,6 +48,7 @@ from . import farm, limits, rolling_deployments, turns, workflows
 from .programs import CELERY, DRAMATIQ, PACKAGE, program, start_child, start_server
 
 PARTS = ("rates", *farm.SPEEDS, "deployments", "turns", "cluster-turns", "workflows", "limits")
+PARTS_WITH_REDIS = {"rates", *farm.SPEEDS}
 PARTS_WITH_POSTGRES = {"turns", "workflows", "limits"}
 EARLIER_TURNS = "0.4.0"
 BIDDERS = 8
@@ -198,8 +199,9 @@ def main(argv: Sequence[str] | None = None) -> int:
         parser.error("--rounds must be at least 1")
     peers: Path = options.peers.absolute()
     python = shutil.which("python", path=peers / "bin")
-    redis = shutil.which("redis-server", path=peers / "redis/bin") or shutil.which("redis-server")
-    if python is None or redis is None:
+    redis = shutil.which("redis-server", path=peers / "redis/bin") or shutil.which("redis-server") or ""
+    needs_redis = not PARTS_WITH_REDIS.isdisjoint(options.only)
+    if python is None or (needs_redis and not redis):
         parser.error("Redis or the peers are not installed. Run `make bench-task-queues`.")
     os.environ["PATH"] = f"{peers / 'postgres/bin'}{os.pathsep}{os.environ['PATH']}"
     needs_postgres = not PARTS_WITH_POSTGRES.isdisjoint(options.only)
@@ -211,10 +213,11 @@ def main(argv: Sequence[str] | None = None) -> int:
     table.show(
         Console(width=None if sys.stdout.isatty() else 200), outcomes, about, machine.busy(about) or options.quick
     )
-    print(subprocess.check_output([redis, "--version"], text=True).partition(" sha=")[0])
+    if needs_redis:
+        print(subprocess.check_output([redis, "--version"], text=True).partition(" sha=")[0])
+        print("The task queues keep their tasks and results in Redis. The jobs of agentbus are not stored here.")
     if needs_postgres:
         print(subprocess.check_output(["postgres", "--version"], text=True).strip())
-    print("The task queues keep their tasks and results in Redis. The jobs of agentbus are not stored here.")
     if options.release:
         print(f"The measured version of agentbus is {options.release}.")
     verdicts = {row.verdict for outcome in outcomes for row in outcome.rows}

@@ -35,7 +35,7 @@ from .._harness.slow_disk import SlowDisk
 from .programs import start_child
 from .workflow_fleet import SYNC
 
-ROUND_S = 2.0
+ROUND_S = 1.5
 SLOW_S = 0.002
 SETTLE_S = 0.6
 """Seconds after a round in which its delayed writes are still counted."""
