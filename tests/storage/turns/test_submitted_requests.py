@@ -17,7 +17,7 @@ from agentbus.storage.turns._handle import named_handle
 from agentbus.storage.turns._journal_feed import JournalFeeds
 from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.storage.turns._journal_sweeper import JournalSweeper
-from agentbus.storage.turns._journal_writer import TurnJournal
+from agentbus.storage.turns._journal_writer import TurnJournal, key_of
 from agentbus.storage.turns._submitting import submit_request
 from agentbus.testing import Simulation
 from tests.entities.journal import simulated
@@ -155,6 +155,8 @@ async def test_turn_that_an_earlier_release_has_stored_under_a_computed_id_is_jo
     for _ in range(2):
         async with web.stream(kind.sell, BOAT, to="shop") as answer:
             await anext(answer)
+    bucket = await web.bus.shared(JournalStore).bucket()
+    assert await bucket.get(f"{key_of('shop', 'boat')}.1")
     assert (await (await submit(web, kind, id=None)).result()).text == "sold"
     await sim.sleep(10)
     assert charges == ["boat"]
