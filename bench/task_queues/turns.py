@@ -19,7 +19,7 @@ Against the earlier release, the figure is the CPU time of the client, the hosts
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -92,7 +92,7 @@ async def start_on_cluster(stack: AsyncExitStack, packages: Path, hosts: int) ->
     return partial(with_cpu_time, system, set(psutil.Process().children()) - others)
 
 
-async def compare(systems: dict[str, System], setup: str, bars: Bars, ground: Ground, rounds: int) -> list[Outcome]:
+async def compare(systems: Mapping[str, System], setup: str, bars: Bars, ground: Ground, rounds: int) -> list[Outcome]:
     for warm_up in systems.values():
         await warm_up(max(bars), ground)
     figures = [
