@@ -8,13 +8,13 @@ of stream.
 from __future__ import annotations
 
 import time
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 import pytest
 
 from agentbus import Node
-from agentbus.errors import Unauthorized
+from agentbus.errors import StorageFailed, Unauthorized
 from agentbus.security.realm import _site_folders
 from agentbus.security.realm._permissions import Permissions
 from agentbus.storage import Bucket
@@ -42,11 +42,17 @@ async def connected(identity, url=None):
         await transport.close()
 
 
+async def has_epoch(desk):
+    with suppress(StorageFailed):  # The enroller creates the stream in the background.
+        return await desk.last("agentbus_plant_epochs", ">") is not None
+    return False
+
+
 async def harm_in(world, rollups=()):
     identities = world.identity("desk", "operator"), world.identity("office", **OWNER), world.identity("shop", **MEMBER)
     async with connected(identities[0]) as desk, connected(identities[1]) as office, connected(identities[2]) as shop:
         async with world.enroller():
-            await poll_until(lambda: desk.last("agentbus_plant_epochs", ">"))
+            await poll_until(lambda: has_epoch(desk))
         for stream in rollups:
             await allow_rollups(desk, stream)
         await store_records(office, await targets(desk))
