@@ -265,7 +265,7 @@ class HistoryWriter:
         now = self._bus.loop.time()
         self._steady_turns = self._steady_turns + 1 if kind == "turn" and now - self._added_at < STEADY_S else 0
         self._added_at = now
-        can_wait = self._steady_turns > STEADY_TURNS and len(self._queue) < STEADY_TURNS
+        can_wait = self._steady_turns > STEADY_TURNS and len(self._queue) < MAX_QUEUED // 4
         delay_s = STEADY_S if can_wait else COLLECT_S
         if self._soon is None or now + delay_s < self._write_at:
             cancel(self._soon)
