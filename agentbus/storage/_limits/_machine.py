@@ -11,7 +11,6 @@ process, and goes first. Nobody can use a reservation, so the record does not li
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from itertools import count
 from math import inf
 from typing import NamedTuple
 
@@ -72,14 +71,14 @@ class _KnownTicket:
     rank: Rank
     has_started: bool = False
     goes_first: bool = False
-    arrival: int = 0
+    since_s: float = 0.0
 
 
 @dataclass(slots=True, eq=False)
 class _ParkedPlace:
     turn: int
     rank: Rank
-    arrival: int
+    since_s: float
     tickets: dict[tuple[KnownHolder, int], None] = field(default_factory=dict[tuple[KnownHolder, int], None])
 
 
@@ -116,7 +115,6 @@ class KeeperMachine:
         self._parked: dict[int, _ParkedPlace] = {}  # by turn
         self._reserved: dict[int, _TurnReservation] = {}  # by turn, with the earliest first
         self._called: dict[int, None] = {}  # the turns that go first, with the oldest first
-        self._arrivals = count()  # An item that returns to a line keeps its place within its rank.
         self._reply_count = 0
         self._entry_count = 0  # of the last record
         self.holders: dict[str, KnownHolder] = {}
@@ -158,7 +156,7 @@ class KeeperMachine:
     def _stop_skipping(self, holder: KnownHolder) -> None:
         holder.granted_s = inf
         for ticket in holder.skipped:
-            (self._front if ticket.goes_first else self._line).add(ticket, ticket.rank, ticket.arrival)
+            (self._front if ticket.goes_first else self._line).add(ticket, ticket.rank, ticket.since_s)
         holder.skipped.clear()
 
     def _compare(self, holder: KnownHolder, report: LimitReport, now: float) -> None:
@@ -189,17 +187,17 @@ class KeeperMachine:
             return
         rank = Rank(request.priority, request.tenant, request.sender)
         line = self._front if turn in self._called else self._line
-        arrival = next(self._arrivals)
+        since_s = request.since_s
         if request.is_parked:
             if turn not in self._parked:
-                self._parked[turn] = _ParkedPlace(turn, rank, arrival)
+                self._parked[turn] = _ParkedPlace(turn, rank, since_s)
                 if turn not in self._reserved:
-                    line.add(self._parked[turn], rank, arrival)
+                    line.add(self._parked[turn], rank, since_s)
             self._parked[turn].tickets[holder, number] = None
             holder.waiting[number] = self._parked[turn]
             return
-        holder.waiting[number] = _KnownTicket(holder, number, rank, goes_first=line is self._front, arrival=arrival)
-        line.add(holder.waiting[number], rank, arrival)
+        holder.waiting[number] = _KnownTicket(holder, number, rank, goes_first=line is self._front, since_s=since_s)
+        line.add(holder.waiting[number], rank, since_s)
         if line is self._front:
             del self._called[turn]
             self._end_reservation(turn)
@@ -283,7 +281,7 @@ class KeeperMachine:
             return
         self._accounts.release(reservation.tenant, has_started=False)
         if (place := self._parked.get(turn)) is not None:  # The wake-up has failed, or its report is on the way.
-            (self._front if turn in self._called else self._line).add(place, place.rank, place.arrival)
+            (self._front if turn in self._called else self._line).add(place, place.rank, place.since_s)
 
     def _update_tenants(self, now: float) -> None:
         for tenant, has_room in self._accounts.tenant_changes(now):

@@ -60,7 +60,8 @@ class ParkedPlaces:
                     wake()
                 elif holder not in turn.tickets:
                     rank = Rank(place.priority, place.tenant, place.sender)
-                    turn.tickets[holder] = holder.open(permit_request(rank, wait.id, is_parked=True), wake)
+                    request = permit_request(rank, wait.id, place.since_s, is_parked=True)
+                    turn.tickets[holder] = holder.open(request, wake)
 
     def forget(self, behavior: str) -> None:
         """Withdraw the places of a method whose waits this copy no longer watches."""

@@ -35,7 +35,7 @@ LONGEST_NAME = 24
 """A longer name of a tenant or a sender is replaced by its digest, which bounds the size of the record."""
 
 
-def permit_request(rank: Rank, turn: str, *, is_parked: bool = False) -> PermitRequest:
+def permit_request(rank: Rank, turn: str, since_s: float, *, is_parked: bool = False) -> PermitRequest:
     """Return the request of work with this rank. `turn` is the id of a turn that can be parked, or empty."""
     return PermitRequest(
         priority=rank.priority,
@@ -43,6 +43,7 @@ def permit_request(rank: Rank, turn: str, *, is_parked: bool = False) -> PermitR
         sender=_shortened(rank.sender),
         turn=int.from_bytes(_digest(turn)[:8]) if turn else 0,
         is_parked=is_parked,
+        since_s=since_s,
     )
 
 
@@ -157,7 +158,8 @@ class Permit:
             if not self._holder.terms.has_slots:  # Nesting is allowed, although another release's keeper has slots.
                 for enclosing in self._enclosing_permits():
                     enclosing.release()
-            self._ticket = self._holder.open(permit_request(rank_of(self._ctx), self._turn), self._on_change)
+            request = permit_request(rank_of(self._ctx), self._turn, self._since_s())
+            self._ticket = self._holder.open(request, self._on_change)
         if self._state is not TicketState.WAITING:
             return False
         self._waiting[self] = None
@@ -167,6 +169,13 @@ class Permit:
             del self._waiting[self]
         self._check_open()
         return True
+
+    def _since_s(self) -> float:
+        """A turn may have waited in another process, so the first wait of each run counts from the turn's storage."""
+        if self._waits is None or self._waits.has_used_limit:
+            return self._ctx.clock()
+        self._waits.has_used_limit = True
+        return delivery.stored_s if (delivery := self._ctx.delivery) and delivery.stored_s else self._ctx.clock()
 
     def _check_open(self) -> None:
         if self._holder.is_closed or (self._ticket is not None and self._state is TicketState.CLOSED):
@@ -217,6 +226,7 @@ class Permit:
                 if await self._granted(None):
                     return
         place = LimitPlace(limit=self._holder.name, is_handler=self._is_handler, **rank_of(self._ctx)._asdict())
+        place.since_s = ticket.request.since_s
         revision = None
         self._is_parkable = True
         try:

@@ -54,20 +54,22 @@ class LimitRecord(_message.Message):
     def __init__(self, keeper: _Optional[str] = ..., term: _Optional[int] = ..., holders: _Optional[_Iterable[_Union[LimitRecord.Holder, _Mapping]]] = ..., starts: _Optional[_Union[LimitRecord.Starts, _Mapping]] = ..., tenant_starts: _Optional[_Mapping[str, LimitRecord.Starts]] = ..., pause_s: _Optional[float] = ..., is_pause_cut: bool = ...) -> None: ...
 
 class PermitRequest(_message.Message):
-    __slots__ = ("ticket", "priority", "tenant", "sender", "turn", "is_parked")
+    __slots__ = ("ticket", "priority", "tenant", "sender", "turn", "is_parked", "since_s")
     TICKET_FIELD_NUMBER: _ClassVar[int]
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     TENANT_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
     TURN_FIELD_NUMBER: _ClassVar[int]
     IS_PARKED_FIELD_NUMBER: _ClassVar[int]
+    SINCE_S_FIELD_NUMBER: _ClassVar[int]
     ticket: int
     priority: int
     tenant: str
     sender: str
     turn: int
     is_parked: bool
-    def __init__(self, ticket: _Optional[int] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., sender: _Optional[str] = ..., turn: _Optional[int] = ..., is_parked: bool = ...) -> None: ...
+    since_s: float
+    def __init__(self, ticket: _Optional[int] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., sender: _Optional[str] = ..., turn: _Optional[int] = ..., is_parked: bool = ..., since_s: _Optional[float] = ...) -> None: ...
 
 class LimitReport(_message.Message):
     __slots__ = ("limit", "term", "number", "requests", "started", "ended", "is_full", "unstarted", "pause_s", "is_pause_cut")

@@ -449,18 +449,20 @@ class WaitingTurn(_message.Message):
     def __init__(self, id: _Optional[str] = ..., behavior: _Optional[str] = ..., sequence: _Optional[int] = ..., deliveries: _Optional[int] = ..., address: _Optional[str] = ..., until_s: _Optional[float] = ..., woken: bool = ..., probed_s: _Optional[float] = ..., limits: _Optional[_Iterable[_Union[LimitPlace, _Mapping]]] = ..., signals: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class LimitPlace(_message.Message):
-    __slots__ = ("limit", "priority", "tenant", "sender", "is_handler")
+    __slots__ = ("limit", "priority", "tenant", "sender", "is_handler", "since_s")
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     TENANT_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
     IS_HANDLER_FIELD_NUMBER: _ClassVar[int]
+    SINCE_S_FIELD_NUMBER: _ClassVar[int]
     limit: str
     priority: int
     tenant: str
     sender: str
     is_handler: bool
-    def __init__(self, limit: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., sender: _Optional[str] = ..., is_handler: bool = ...) -> None: ...
+    since_s: float
+    def __init__(self, limit: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., sender: _Optional[str] = ..., is_handler: bool = ..., since_s: _Optional[float] = ...) -> None: ...
 
 class FailedTurn(_message.Message):
     __slots__ = ("id", "agent", "behavior", "failed_s", "error", "had_effect", "may_have_compensated", "request_id", "blob", "chosen_id")

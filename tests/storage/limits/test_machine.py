@@ -20,8 +20,9 @@ def test_a_turn_is_called_again_as_soon_as_its_waker_is_gone():
     assert granted(machine, 2) == {"a": [7]}
 
 
-def requests(numbers):
-    return LimitReport(number=1, is_full=True, requests=[PermitRequest(ticket=each) for each in numbers])
+def requests(numbers, since_s=0):
+    waiting = [PermitRequest(ticket=each, since_s=since_s + each) for each in numbers]
+    return LimitReport(number=1, is_full=True, requests=waiting)
 
 
 def test_reports_between_two_batches_do_not_split_the_next_batch():
@@ -38,7 +39,7 @@ def test_reports_between_two_batches_do_not_split_the_next_batch():
 def test_a_frozen_holder_is_skipped_and_keeps_its_place():
     machine = KeeperMachine(LimitTerms(rate=10), LimitRecord(), 0, 0)
     machine.receive("a", requests(range(1, 40)), 0)
-    machine.receive("b", requests(range(1, 40)), 0)
+    machine.receive("b", requests(range(1, 40), since_s=100), 0)
     first = granted(machine, 0)["a"]
     machine.receive("a", LimitReport(number=2, started=first, ended=first), 0)
     holders = [inbox for step in range(100, 165) for inbox, each in granted(machine, step / 100).items() for _ in each]

@@ -9,7 +9,7 @@ from agentbus.entities import Entity
 from agentbus.middleware import deadline, limit
 from tests.entities.journal import simulated
 
-from .fleet import Lookup, Service, Throttled, ask, handlers, publish, start, turns
+from .fleet import Lookup, Service, Throttled, ask, handlers, keeper_of, publish, start, turns
 
 
 def limited_step(service):
@@ -101,6 +101,23 @@ async def test_parked_turns_keep_their_places_without_their_process(sim, place, 
     await sim.until(lambda: len(service.starts) == 6, timeout_s=25)
     assert service.texts == list("012345")
     assert service.peak(5) == 1
+
+
+@pytest.mark.parametrize("fault", ["crash", "stop"])
+@pytest.mark.parametrize("concurrency", [2, 32])
+@simulated
+async def test_a_new_keeper_keeps_the_order_of_the_steps_of_all_copies(sim, fault, concurrency):
+    service = Service()
+    kind = limited_turns(service, "step", limit(1), concurrency=concurrency)
+    web = await start(sim, kind)
+    for number in range(45):
+        await web.submit(kind.ask, Lookup(text=str(number)), to="api", id=str(number))
+        await sim.sleep(0.02)
+    await sim.sleep(3)
+    await (getattr(sim, fault)(await keeper_of(web)) or asyncio.sleep(0))
+    await sim.until(lambda: len(set(service.texts)) == 45, timeout_s=90)
+    order = list(dict.fromkeys(map(int, service.texts)))
+    assert max(sum(earlier > number for earlier in order[:index]) for index, number in enumerate(order)) <= 10
 
 
 @simulated
