@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 
 from .._support._subjects import Subjects
@@ -45,6 +46,18 @@ def copy_problems(
             copies.setdefault(service.name, {})[service.node] = service.entity
     for name, by_node in copies.items():
         yield from _of_entity(name, by_node, outages, realm, buckets.get(name, bucket_name(name)))
+
+
+def with_key_failures(problems: list[Problem], entities: Collection[str]) -> list[Problem]:
+    """Let an entity's failing methods explain its retries, because the statistics do not name the retried method."""
+    failures: dict[str, list[str]] = {}
+    for each in problems:
+        if each.kind == "failure" and each.agent in entities:
+            failures.setdefault(each.agent, []).append(each.key)
+    return [
+        replace(each, causes=(*each.causes, *failures.get(each.agent, ()))) if each.kind == "retried" else each
+        for each in problems
+    ]
 
 
 def _of_entity(

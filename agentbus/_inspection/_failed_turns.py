@@ -52,7 +52,14 @@ class FailedTurns:
                 count=len(turns),
                 error=turns[-1].error,
                 agent=agent,
-                view=("agent", {"name": agent}),
+                view=_view_of(turns),
                 own_remedy=f"List the turns with {command}. Fix the cause, and then retry or dismiss them.",
                 causes=(f"failure/{agent}/{method}",),
             )
+
+
+def _view_of(turns: Sequence[FailedTurn]) -> tuple[str, dict[str, str]]:
+    first = turns[0]
+    if len(turns) == 1:
+        return "turn", {"id": first.id, "agent": first.agent}
+    return "turns", {"state": "failed", "q": f"{first.agent}.{first.behavior}"}

@@ -18,6 +18,7 @@ from ..runtime._discovery_protocol import SERVER_PROBLEMS, NodeProblem
 from ._broker_observer import BrokerObserver
 from ._broker_problems import broker_problems
 from ._discovery import Service, StatisticsCensus, read_problems
+from ._entity_problems import with_key_failures
 from ._problem_tracking import Problem, ProblemTracker
 from ._queries import CommandConnection
 from ._reported_problems import with_reports
@@ -41,6 +42,7 @@ def collect(
         details: Returns the error message and the stack of a report.
     """
     found = [*store_problems(reports, broker.located), *broker_problems(broker, services, now_s), *more]
+    found = with_key_failures(found, {each.name for each in services if each.entity})
     outages = tuple(each.key for each in found if each.kind in ("server", "unavailable", "uplink"))
     found += failing_writes(services, outages, now_s)
     found += list(full_streams(broker.cluster.streams, found, broker.realm))

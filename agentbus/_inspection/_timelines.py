@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from .._readers._homes import Home
@@ -10,6 +11,7 @@ from ..entities._model import ONE_KEY, checked_key
 from ..entities._state_reader import BucketScan
 from ..entities._timeline import KeyTimeline
 from ..errors import AgentBusError, AgentNotFound, SchemaMismatch, Unauthorized
+from ..messaging._durable._dead_letters import DeadLetter
 from ..messaging._encoding._serialization import full_name
 from ..runtime._node import Node
 from ..storage._key_value_bucket import Bucket
@@ -39,20 +41,37 @@ async def key_timelines(node: Node, key: str, agent: str = "*", *, searches_dele
     Args:
         searches_deleted: Whether to search the log for the key's events if no entity has the key now.
     """
+    present, absent = await key_readers(node, key, agent)
+    readers = present or (absent if searches_deleted else [])
+    timelines = [await each.read(await described_types(node, each.agent)) for each in readers]
+    return timelines if present else [each for each in timelines if each.entries]
+
+
+async def key_readers(
+    node: Node, key: str, agent: str = "*", letters_of: Callable[[str], Sequence[DeadLetter] | None] = lambda _: None
+) -> tuple[list[KeyTimeline], list[KeyTimeline]]:
+    """Return the loaded readers of the entities that have a key, and the readers of the other entities.
+
+    Args:
+        letters_of: Returns the key's dead letters at an entity, if the caller has them.
+    """
     try:
         key = checked_key(key)
     except SchemaMismatch, UnicodeError:
-        return []
+        return [], []
     present: list[KeyTimeline] = []
     absent: list[KeyTimeline] = []
     for home in await _homes(node, agent):
         if key == ONE_KEY or not home.has_one_key:
             reader = KeyTimeline(node, BucketScan(node.transport, home.realm, home.name, home.shared_bucket), key)
             with suppress(AgentNotFound, Unauthorized):  # an application's own bucket, or a removed entity
-                (present if await reader.load() else absent).append(reader)
-    readers = present or (absent if searches_deleted else [])
-    timelines = [await each.read(_pools(await _describe(node, each.agent))) for each in readers]
-    return timelines if present else [each for each in timelines if each.entries]
+                (present if await reader.load(letters_of(home.name)) else absent).append(reader)
+    return present, absent
+
+
+async def described_types(node: Node, agent: str) -> Pools:
+    """Return the types of an agent if it is running."""
+    return _pools(await _describe(node, agent))
 
 
 async def _homes(node: Node, agent: str) -> list[Home]:

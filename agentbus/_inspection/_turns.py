@@ -67,13 +67,17 @@ class TurnFinder:
         found = await self._with_id(self._agent, name)
         found += await self._with_receipt(f"{receipts_key(self._agent, digest, '*')}.*", digest)
         found += [each for each in failed if each.id == name]
-        if not found:  # Up to version 0.5.0, the key of a receipt did not show the id.
-            found += await self._with_receipt(f"{self._agent}.receipts.*", digest)
+        if not found:
+            found += await self._with_plain_receipt(digest)
         found += await self._submitted(name)
         found += [each for each in failed if each.failed and each.failed.request_id == digest]
         listed = {(each.agent, each.id): each for each in failed}
         unique = {(each.agent, each.id): each for each in found}
         return [listed.get(key, each) for key, each in unique.items()]
+
+    async def _with_plain_receipt(self, request_id: bytes) -> list[TurnSummary]:
+        """Search the receipts whose keys do not show the id. Up to version 0.5.0, all receipts had such keys."""
+        return await self._with_receipt(f"{self._agent}.receipts.*", request_id)
 
     async def _with_receipt(self, pattern: str, request_id: bytes) -> list[TurnSummary]:
         found: list[TurnSummary] = []

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import closing
 from functools import partial
 from itertools import islice
 
 from .._concurrency._tasks import wait_for_event
+from ..transports._current_reads import read_current
 from ..transports._interface import Consumption, StoredMessage, Transport
 from ..transports._receive_window import receive_window
 
@@ -18,6 +20,8 @@ SKIP_MESSAGES = 50_000
 """A new subscription is cheaper than reading past this many messages."""
 STALL_S = 3.0
 FOLLOW_S = 7.0
+BATCH = 256
+"""The most messages that `read_range` yields in one loop iteration."""
 
 
 class PacedFollower:
@@ -113,3 +117,23 @@ class PacedFollower:
         self._end = 0
         self._bytes = 0
         self._waiting_s = None
+
+
+def last_sequence(messages: Sequence[StoredMessage | None]) -> int:
+    """Return the highest sequence number in the result of `read_current`, or 0."""
+    return max((each.sequence for each in messages if each is not None), default=0)
+
+
+async def read_range(
+    transport: Transport, stream: str, filters: Sequence[str], after: int, end: int
+) -> AsyncGenerator[StoredMessage]:
+    """Yield the matching messages after a sequence number, at least up to the existing message `end`."""
+    with closing(PacedFollower(transport, stream, filters)) as follower:
+        while after < end:
+            if not (messages := await follower.read(after, BATCH)):
+                # This read reports an outage. Otherwise the subscription is slow, or messages have been removed.
+                end = min(end, last_sequence((await read_current(transport, stream, filters)).messages))
+                follower.expected = end
+            for message in messages:
+                after = message.sequence
+                yield message

@@ -7,8 +7,8 @@ says which field holds the key, which makes the entity's class unnecessary.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import AsyncGenerator, Iterable, Iterator
-from contextlib import aclosing, closing
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import aclosing
 from dataclasses import replace
 from urllib.parse import quote
 
@@ -33,12 +33,12 @@ from ..transports._interface import StoredMessage
 from ._codec import AgentSnapshot, EntityMethod, EntityOpenKey, EntityPartition, EntityTypes, reminder_message
 from ._entry_reader import EntryReader
 from ._events import KEY_HEADER
-from ._follower import PacedFollower
+from ._follower import last_sequence, read_range
 from ._model import ABSENT, DAMAGED, ONE_KEY, checked_key, partition_of, record_key
 from ._releases._conversion import damaged
 from ._releases._cutovers import cutover_after
 from ._releases._keys import has_recorded_key, recorded_key
-from ._state_reader import CHUNK, BucketScan
+from ._state_reader import BucketScan
 from ._type_entries import is_event, receives, type_of
 
 SEARCHED_EVENTS = 100_000
@@ -79,7 +79,15 @@ async def read_timeline(node: Speaker, entity: str, key: str | None = None) -> T
 
 
 class KeyTimeline:
-    """Reads the timeline of one key. Call `load`, and then `read`."""
+    """Reads the timeline of one key. Call `load`, and then `read`.
+
+    A reader that cannot wait for the log calls `search_events` in a task, and `known` for the result so far. All calls
+    can be repeated, and a search continues where the previous search has ended or was cancelled.
+
+    Attributes:
+        work: The key's unfinished event or reminder, if it has one.
+        is_searched: Whether a search has reached the end of the log.
+    """
 
     def __init__(self, speaker: Speaker, scan: BucketScan, key: str) -> None:
         self.agent = scan.name
@@ -87,16 +95,24 @@ class KeyTimeline:
         self._bus = bus_of(speaker)
         self._scan = scan
         self._key = key
-        # `load` sets all further fields.
+        # `load` sets these fields.
         self._types = EntityTypes()
         self._entry = ABSENT
         self._position = 0  # how far the key's partition has read the log
-        self._open: EntityOpenKey | None = None
-        self._letters: list[DeadLetter] = []
-        self._gaps: list[str] = []
+        self.work: EntityOpenKey | None = None
+        self._letters: Sequence[DeadLetter] = ()
+        # `search_events` sets these fields.
+        self._events: deque[tuple[int, TimelineEntry]] = deque(maxlen=SHOWN_EVENTS)  # with their sequence numbers
+        self._searched = 0  # the last position of the log that was searched
+        self.is_searched = False
+        self._gaps: dict[str, None] = {}  # an ordered set
 
-    async def load(self) -> bool:
-        """Read all but the events. Return whether the key has a state, a reminder, open work or a dead letter."""
+    async def load(self, letters: Sequence[DeadLetter] | None = None) -> bool:
+        """Read all but the events. Return whether the key has a state, a reminder, open work or a dead letter.
+
+        Args:
+            letters: The key's dead letters, if the caller has them. Otherwise, all letters are searched.
+        """
         self._types = await self._scan.record()
         self._entry = await EntryReader(self._scan.read).read(self._key)
         if self._entry is DAMAGED:
@@ -104,34 +120,41 @@ class KeyTimeline:
         (stored,) = await self._scan.read([record_key(partition_of(self._key))])
         partition = EntityPartition.FromString(stored.body if stored else b"")
         self._position = partition.position
-        self._open = next((each for each in partition.open if each.key == self._key), None)
+        self.work = next((each for each in partition.open if each.key == self._key), None)
         try:
-            await self._load_letters()
+            self._letters = await self._find_letters() if letters is None else letters
         except Unauthorized:
-            self._gaps.append(NO_LETTERS)
-        return self._has_entry or self._open is not None or bool(self._letters)
+            self._gaps[NO_LETTERS] = None
+        return self._has_entry or self.work is not None or bool(self._letters)
 
     @property
     def _has_entry(self) -> bool:
         return bool(self._entry.state) or not all(each.cancelled for each in self._entry.reminders)
 
-    async def _load_letters(self) -> None:
+    async def _find_letters(self) -> list[DeadLetter]:
         letters = DeadLetters(self._speaker._port(), self._bus.shared(RecordStream).streams)  # pyright: ignore[reportPrivateUsage]
+        found: list[DeadLetter] = []
         after = 0
         while page := await letters.ls(after=after, at_most=LETTER_PAGE):
             own = (each for each in page if each.behavior.partition(".")[0] == self.agent)
-            self._letters += (each for each in own if each.headers.get(KEY_HEADER) == quote(self._key))
+            found += (each for each in own if each.headers.get(KEY_HEADER) == quote(self._key))
             after = page[-1].number
+        return found
 
     async def read(self, described: Pools = ()) -> Timeline:
         """Search the log, and return the timeline. `described` has the entity's types if this process may lack them."""
-        pools = (*described, Default(), pool_of(self._types.files))
-        events = await self._events(pools)
+        await self.search_events(described)
+        return self.known(described)
+
+    def known(self, described: Pools = ()) -> Timeline:
+        """Return the timeline with the events that have been found so far."""
+        pools = self._pools(described)
+        events = [replace(event, status=self._status_of(sequence)) for sequence, event in self._events]
         entries = [*events, *self._attempts(), *map(_failure, self._letters), *self._reminders(pools)]
         status = "idle" if self._has_entry else "absent"
-        if self._open is not None and self._open.attempts > self._open.running:
+        if self.work is not None and has_failed(self.work):
             status = "retrying"
-        elif self._open is not None or any(each.status == "waiting" for each in events):
+        elif self.work is not None or any(each.status == "waiting" for each in events):
             status = "busy"
         return Timeline(
             agent=self.agent,
@@ -139,17 +162,22 @@ class KeyTimeline:
             status=status,
             state=self._state(pools) if self._has_entry else None,
             entries=tuple(sorted(entries, key=lambda each: each.time_s)),
-            gaps=tuple(dict.fromkeys(self._gaps)),
+            gaps=(*self._gaps, *self._state_gaps()),
         )
+
+    def _pools(self, described: Pools) -> Pools:
+        return *described, Default(), pool_of(self._types.files)
+
+    def _state_gaps(self) -> tuple[str, ...]:
+        version = self._entry.version or self._types.first_version
+        if self._entry.state and any(version < last.version for last in decode_history(self._types.history)[-1:]):
+            return (f"The state is not decoded, because it still has the state_version {version}.",)
+        return ()
 
     def _state(self, pools: Pools) -> Message | bytes:
         types, entry = self._types, self._entry
-        version = entry.version or types.first_version
-        if entry.state and any(version < last.version for last in decode_history(types.history)[-1:]):
-            self._gaps.append(f"The state is not decoded, because it still has the state_version {version}.")
-            return entry.state
         is_snapshot = types.state == full_name(AgentSnapshot)  # Only its agent knows the format.
-        return entry.state if is_snapshot else parse_message(types.state, entry.state, pools)
+        return entry.state if is_snapshot or self._state_gaps() else parse_message(types.state, entry.state, pools)
 
     def _reminders(self, pools: Pools) -> Iterator[TimelineEntry]:
         for each in self._entry.reminders:
@@ -159,7 +187,7 @@ class KeyTimeline:
                 yield TimelineEntry(time_s=each.due_s, kind="reminder", name=each.name, status=status, value=value)
 
     def _attempts(self) -> Iterator[TimelineEntry]:
-        work = self._open
+        work = self.work
         if work is not None and (failed := work.attempts - work.running) > 0:
             name = f"event {work.attempted}" if work.attempted else "the next reminder"
             time_s = work.first_attempt_s or work.time_s
@@ -167,21 +195,26 @@ class KeyTimeline:
 
     # -- the events ----------------------------------------------------------------------------------------------------
 
-    async def _events(self, pools: Pools) -> list[TimelineEntry]:
-        found: deque[TimelineEntry] = deque(maxlen=SHOWN_EVENTS)
+    async def search_events(self, described: Pools = ()) -> None:
+        """Search the part of the log that this reader has not searched yet."""
+        pools = self._pools(described)
         async with aclosing(self._logged()) as messages:
             async for stored in messages:
-                kind = type_name(stored.subject.split(".")[2])
-                methods = list(self._receivers(stored))
-                inbound = await open_event(self._bus, stored, kind) if methods else None
-                if inbound is None or not any(_has_key(each, inbound, self._key) for each in methods):
-                    continue
-                if len(found) == SHOWN_EVENTS:
-                    self._gaps.append(f"Only the key's last {SHOWN_EVENTS:,} events are shown.")
-                value = parse_message(kind, inbound.frame.payloads[0], pools, is_json=inbound.foreign == "json")
-                event = TimelineEntry(time_s=stored.time_s, kind="event", name=kind, value=value)
-                found.append(replace(event, status=self._status_of(stored), node=inbound.frame.source))
-        return list(found)
+                await self._examine(stored, pools)
+                self._searched = stored.sequence
+        self.is_searched = True
+
+    async def _examine(self, stored: StoredMessage, pools: Pools) -> None:
+        kind = type_name(stored.subject.split(".")[2])
+        methods = list(self._receivers(stored))
+        inbound = await open_event(self._bus, stored, kind) if methods else None
+        if inbound is None or not any(_has_key(each, inbound, self._key) for each in methods):
+            return
+        if len(self._events) == SHOWN_EVENTS:
+            self._gaps[f"Only the key's last {SHOWN_EVENTS:,} events are shown."] = None
+        value = parse_message(kind, inbound.frame.payloads[0], pools, is_json=inbound.foreign == "json")
+        event = TimelineEntry(time_s=stored.time_s, kind="event", name=kind, node=inbound.frame.source, value=value)
+        self._events.append((stored.sequence, event))
 
     def _receivers(self, stored: StoredMessage) -> Iterator[EntityMethod]:
         """Yield the methods that receive an event, and whose keys can be found without their code."""
@@ -191,13 +224,13 @@ class KeyTimeline:
                 if has_recorded_key(method):
                     yield method
                 else:
-                    self._gaps.append(f"The events of {method.name} are not shown, because a function finds their key.")
+                    self._gaps[f"The events of {method.name} are not shown, because a function finds their key."] = None
 
-    def _status_of(self, stored: StoredMessage) -> str:
-        if any(each.sequence == stored.sequence for each in self._letters):
+    def _status_of(self, sequence: int) -> str:
+        if any(each.sequence == sequence for each in self._letters):
             return "failed"
-        is_open = self._open is not None and 0 < self._open.first <= stored.sequence
-        return "waiting" if is_open or stored.sequence > self._position else "stored"
+        is_open = self.work is not None and 0 < self.work.first <= sequence
+        return "waiting" if is_open or sequence > self._position else "stored"
 
     async def _logged(self) -> AsyncGenerator[StoredMessage]:
         """Yield the newest events of the entity's types, oldest first."""
@@ -208,23 +241,18 @@ class KeyTimeline:
         if not filters:
             return
         state, newest = await read_current(transport, log, filters)
-        end = _last_sequence(newest)
-        position = max(0, end - SEARCHED_EVENTS)
-        if position >= max(1, state.first):
-            self._gaps.append(f"Only the last {SEARCHED_EVENTS:,} events of the log were searched.")
-        with closing(PacedFollower(transport, log, filters)) as follower:
-            while position < end:
-                if not (messages := await follower.read(position, CHUNK)):
-                    # This read reports an outage. Otherwise the subscription is slow, or events have been removed.
-                    end = min(end, _last_sequence((await read_current(transport, log, filters)).messages))
-                    follower.expected = end
-                for message in messages:
-                    position = message.sequence
-                    yield message
+        end = last_sequence(newest)
+        position = max(self._searched, end - SEARCHED_EVENTS)
+        if position > self._searched and position >= state.first:
+            self._gaps[f"Only the last {SEARCHED_EVENTS:,} events of the log were searched."] = None
+        async with aclosing(read_range(transport, log, filters, position, end)) as messages:
+            async for message in messages:
+                yield message
 
 
-def _last_sequence(messages: Iterable[StoredMessage | None]) -> int:
-    return max((each.sequence for each in messages if each is not None), default=0)
+def has_failed(work: EntityOpenKey) -> bool:
+    """Return whether a key's unfinished event or reminder has a failed attempt."""
+    return work.attempts > work.running
 
 
 def _has_key(method: EntityMethod, inbound: Inbound, key: str) -> bool:

@@ -147,12 +147,12 @@ async def look_at_views(page):
     await check_view(page, "turn", "assistant asks stock")
     await expect(page.locator(".waterfall .badge")).to_have_text(["model", "tool", "model"])
     await follow(page, "History")
-    await page.get_by_role("searchbox").fill("assistant")
+    await page.locator("main").get_by_role("searchbox").fill("assistant")
     await page.keyboard.press("Enter")
     await expect(page.locator("main")).not_to_contain_text("shipping")
     await expect(page.locator("main")).to_contain_text("session cleo")
     await screenshot(page, "history")
-    await page.get_by_role("searchbox").fill("back-1 lookuperror")
+    await page.locator("main").get_by_role("searchbox").fill("back-1 lookuperror")
     await page.keyboard.press("Enter")
     await expect(page.locator("main")).not_to_contain_text("session cleo")
     await page.reload()
@@ -183,21 +183,21 @@ async def read_chart(page):
 
 
 async def use_controls(page, shop):
-    await follow(page, "Dead letters")
-    await check_view(page, "dead-letters", "3 dead letters")
+    await follow(page, "Failed work")
+    await check_view(page, "", "3 dead letters")
     await follow(page, "List the letters", "main")
     await check_view(page, "", "Letter 1")
     await follow(page, "Letter 1", "main")
     await check_view(page, "", '"item": "oars"')
     await expect(page.locator("pre").last).to_contain_text("in invoice")
-    await follow(page, "Dead letters")
+    await follow(page, "Failed work")
     await expect(page.locator("main")).to_contain_text("List the letters")
-    await page.get_by_role("searchbox").fill("oars")
+    await page.locator("main").get_by_role("searchbox").fill("oars")
     await page.keyboard.press("Enter")
     shop.billing.fixed = True
     await confirm(page, "Retry 2", "Deliver 2 dead letters again?")
     await expect(page.get_by_role("status")).to_contain_text("Retried 2 dead letters")
-    await follow(page, "Dead letters")
+    await follow(page, "Failed work")
     await confirm(page, "Drop 1", "Delete 1 dead letter permanently?")
     await expect(page.locator("main")).to_contain_text("There are no dead letters")
     assert shop.billing.billed == ["oars", "oars"]
@@ -207,9 +207,10 @@ async def use_controls(page, shop):
     await page.get_by_role("button", name="Approve").press("Enter")
     await page.get_by_role("dialog").get_by_role("button", name="Approve").press("Enter")
     assert (await shop.refund).cents == 4000
-    await follow(page, "Conversations")
-    await confirm(page, "Cancel turn", "Cancel this turn of assistant permanently?")
-    await expect(page.locator("main")).not_to_contain_text("Running turns")
+    await follow(page, "Turns")
+    await follow(page, shop.turn, "main")
+    await confirm(page, "Cancel turn", "Cancel this turn permanently?")
+    await expect(page.locator(".outcome")).to_have_text("cancelled")
 
 
 async def show_hostile_text(page, shop):
@@ -252,7 +253,7 @@ async def test_the_view_of_jobs(server, tmp_path):
 
         decisions = buyer.bus.shared(JobRecords).decisions
         decisions.note(buyer.log, (HOSTILE, 1, 1), "checkout", "not done", ("type", "reason"), (HOSTILE, HOSTILE * 9))
-        await page.get_by_role("searchbox").fill("IMG")
+        await page.locator("main").get_by_role("searchbox").fill("IMG")
         await page.keyboard.press("Enter")
         await expect(page.locator("main")).not_to_contain_text("Delivery")
         await check_view(page, "", "<img src=x")

@@ -27,25 +27,20 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
-from google.protobuf.message import Message
-
 from agentbus._inspection._broker_observer import TIMEOUT_S
 from agentbus._inspection._cluster_state import list_streams
 from agentbus._inspection._entities import Entities
 from agentbus._inspection._entity_home import find_home
+from agentbus._inspection._operations import ask_entity, open_keys, skip_work
 from agentbus._readers._homes import Home, HomeSearch
-from agentbus._support._storage_defaults import STORAGE_S
 from agentbus._support._subjects import check_name
 from agentbus._text._terminal_escaping import listed_name
 from agentbus.entities._codec import (
     AgentSnapshot,
     DeleteEntityKey,
     EntityKeyDeleted,
-    EntityPartition,
     EntityTypes,
-    EntityWorkSkipped,
     RemoveEntityType,
-    SkipEntityWork,
     reminder_message,
 )
 from agentbus.entities._entry_reader import EntryReader
@@ -59,10 +54,9 @@ from agentbus.entities._model import (
     checked_key,
     key_of,
     partition_of,
-    record_key,
 )
 from agentbus.entities._releases._conversion import damaged
-from agentbus.errors import DeadlineExceeded, NoResponders, Refused, SchemaMismatch, Unauthorized
+from agentbus.errors import Refused, SchemaMismatch, Unauthorized
 from agentbus.messaging._encoding._serialization import full_name
 from agentbus.runtime._node import Node
 from agentbus.storage import Bucket
@@ -185,11 +179,9 @@ async def _value(node: Node, home: Home, name: str) -> bytes:
 
 async def _unfinished(node: Node, home: Home, partition: int) -> dict[str, dict[str, int]]:
     """Return the unfinished work of each key of a partition. The sequence number of a reminder is 0."""
-    keys = EntityPartition.FromString(await _value(node, home, record_key(partition))).open
     return {
         each.key: {"sequence": each.attempted if each.attempts else each.first, "attempts": each.attempts}
-        for each in keys
-        if each.key
+        for each in await open_keys(node, home, [partition])
     }
 
 
@@ -277,16 +269,6 @@ def _decoded(known: KnownTypes, label: str, kind: str, payload: bytes) -> dict[s
     return shown
 
 
-async def _request[R: Message](node: Node, home: Home, request: Message, reply: type[R], timeout_s: float) -> R:
-    try:
-        return await node.request(request, reply, to=home.name, timeout_s=timeout_s)
-    except NoResponders:
-        raise NoResponders(f"no copy of the entity {home.name!r} is running. Start one, and try again.") from None
-    except DeadlineExceeded as error:
-        hint = "A request that has not started is dropped. `agentbus entity show` shows what a key is waiting for."
-        raise DeadlineExceeded(f"{str(error).rstrip('.')}. {hint}") from None
-
-
 async def _delete(arguments: Namespace) -> None:
     async with _opened_key(arguments) as (node, home, key):
         if _is_checkpointed(EntityTypes.FromString(await _value(node, home, TYPES_KEY))):
@@ -294,7 +276,8 @@ async def _delete(arguments: Namespace) -> None:
                 f"{home.name!r} is a checkpointed agent, whose running copy would save its state again. Stop the "
                 f"agent, and call Checkpoints.forget({home.name!r})."
             )
-        if not (await _request(node, home, DeleteEntityKey(key=key), EntityKeyDeleted, arguments.timeout)).existed:
+        request = DeleteEntityKey(key=key)
+        if not (await ask_entity(node, home.name, request, EntityKeyDeleted, arguments.timeout)).existed:
             raise _no_such_key(home, key)
     if arguments.json:
         record({"entity": arguments.entity, "deleted": key})
@@ -304,7 +287,7 @@ async def _delete(arguments: Namespace) -> None:
 
 async def _skip(arguments: Namespace) -> None:
     async with _opened_key(arguments) as (node, home, key):
-        skipped = await _request(node, home, SkipEntityWork(key=key), EntityWorkSkipped, STORAGE_S)
+        skipped = await skip_work(node, home.name, key)
     if arguments.json:
         record({"entity": arguments.entity, "key": key, "sequence": skipped.sequence, "reminder": skipped.reminder})
     else:
@@ -316,7 +299,7 @@ async def _skip(arguments: Namespace) -> None:
 async def _remove_type(arguments: Namespace) -> None:
     request = RemoveEntityType(type=arguments.type, keep=arguments.keep, discard=arguments.discard)
     async with _opened(arguments) as (node, home):
-        left = await _request(node, home, request, EntityTypes, TIMEOUT_S)
+        left = await ask_entity(node, home.name, request, EntityTypes, TIMEOUT_S)
     if arguments.json:
         record({"entity": arguments.entity, "removed": arguments.type, "types": list(left.types)})
     else:

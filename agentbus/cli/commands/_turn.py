@@ -31,17 +31,16 @@ from functools import partial
 from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
 
+from agentbus._inspection._operations import cancel_turn, failed_record
 from agentbus._inspection._timelines import turn_timeline
 from agentbus._inspection._turns import TurnFinder
 from agentbus._text._strings import clip
 from agentbus.agents._repetition._model import Resolution
 from agentbus.errors import AgentBusError, NoResponders, Refused
 from agentbus.runtime._node import Node
-from agentbus.storage.turns._codec import CancelTurn, FailedTurn, TurnCancelled
 from agentbus.storage.turns._failed_turns import dismiss
-from agentbus.storage.turns._handle import named_handle
 from agentbus.storage.turns._manual_retry import request_retry
-from agentbus.storage.turns._summaries import UNFINISHED, TurnSummary
+from agentbus.storage.turns._summaries import TurnSummary
 
 from .. import _output as output
 from .._broker_connection import a_node
@@ -164,7 +163,7 @@ def _request_lines(request: Message | bytes) -> list[str]:
 
 
 async def _retry(arguments: Namespace, node: Node, _: TurnFinder, turn: TurnSummary) -> None:
-    new_id = await request_retry(node, _record_of(turn), force=arguments.force, resolution=arguments.resolution)
+    new_id = await request_retry(node, failed_record(turn), force=arguments.force, resolution=arguments.resolution)
     if arguments.json:
         output.record({"id": turn.id, "outcome": "retried", "new_id": new_id})
     else:
@@ -172,30 +171,17 @@ async def _retry(arguments: Namespace, node: Node, _: TurnFinder, turn: TurnSumm
 
 
 async def _dismiss(arguments: Namespace, _: Node, finder: TurnFinder, turn: TurnSummary) -> None:
-    await dismiss(finder.bucket, _record_of(turn))
+    await dismiss(finder.bucket, failed_record(turn))
     confirm(arguments, turn.id, "dismissed")
 
 
 async def _cancel(arguments: Namespace, node: Node, _: TurnFinder, turn: TurnSummary) -> None:
-    if turn.state in UNFINISHED:
-        if turn.address is None:
-            await node.request(CancelTurn(id=turn.id), TurnCancelled, to=turn.agent)
-        else:
-            await named_handle(node, turn.agent, turn.method, turn.address.id).cancel()
-        turn = await find_one(await TurnFinder.open(node, turn.agent), turn.id)  # It may have ended first.
-    if turn.state in ("completed", "failed"):
-        remedy = " Run `agentbus turn dismiss` to remove it from the list." if turn.failed else ""
-        raise Refused(f"turn {turn.id!r} has already {turn.state}, so it cannot be cancelled.{remedy}")
+    await cancel_turn(node, turn, partial(_read_again, node))
     confirm(arguments, turn.id, "cancelled")
 
 
-def _record_of(turn: TurnSummary) -> FailedTurn:
-    if turn.failed is None:
-        reason = f"it is {turn.state}"
-        if turn.state == "failed":
-            reason = "it was retried or dismissed, or its caller is responsible for handling the error"
-        raise Refused(f"turn {turn.id!r} is not listed as failed, because {reason}. Run `agentbus turn ls --failed`.")
-    return turn.failed
+async def _read_again(node: Node, turn: TurnSummary) -> TurnSummary:
+    return await find_one(await TurnFinder.open(node, turn.agent), turn.id)
 
 
 def _fields(turn: TurnSummary) -> dict[str, str]:

@@ -8,12 +8,14 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, NamedTuple
+from urllib.parse import unquote
 
-from ..._inspection._dead_letters import all_letters, dead_letter_state, error_type_of
+from ..._inspection._dead_letters import all_letters, dead_letter_state, error_type_of, payload_values
 from ..._inspection._queries import CommandConnection
 from ..._lowlevel.telemetry import DeadLetter, durable_of
+from ...entities._events import KEY_HEADER
 from ...runtime._node import Node
 
 if TYPE_CHECKING:
@@ -22,6 +24,8 @@ if TYPE_CHECKING:
 TIMEOUT_S = 2.0
 MAX_LETTERS = 100_000
 MAX_BUDGETS = 1000
+VALUES_LENGTH = 1000
+"""The most characters of an event that a search covers."""
 
 
 class LetterSummary(NamedTuple):
@@ -30,6 +34,8 @@ class LetterSummary(NamedTuple):
     Attributes:
         group: Equal for the letters of one handler, exception type and raising line. A stored letter may lack
             the line.
+        key: The key, if the letter belongs to an entity.
+        values: The strings and integers of the event, on one line each. The shortest are kept, because ids are short.
     """
 
     number: int
@@ -41,9 +47,15 @@ class LetterSummary(NamedTuple):
     raised_at: str = ""
     group: str = ""
     receipts_until_s: float = 0.0
+    key: str = ""
+    values: str = ""
 
     def needs_force(self) -> bool:
         return 0 < self.receipts_until_s <= time.time()
+
+    def contains(self, wanted: str) -> bool:
+        """Return whether a lowercase string occurs in the letter's handler, failure, key or event."""
+        return wanted in f"{self.behavior}\n{self.durable}\n{self.reason}\n{self.key}\n{self.values}".lower()
 
 
 def summary_of(letter: DeadLetter) -> LetterSummary:
@@ -51,7 +63,12 @@ def summary_of(letter: DeadLetter) -> LetterSummary:
     group = f"{behavior} {error_type} {raised_at}".rstrip()
     texts = (behavior, durable_of(letter)[:200], letter.reason[:400], error_type, raised_at, group)
     return LetterSummary(
-        letter.number, letter.time_s, *map(sys.intern, texts), receipts_until_s=letter.receipts_until_s
+        letter.number,
+        letter.time_s,
+        *map(sys.intern, texts),
+        receipts_until_s=letter.receipts_until_s,
+        key=unquote(letter.headers.get(KEY_HEADER, "")),
+        values="\n".join(sorted(filter(None, payload_values(letter)), key=len))[:VALUES_LENGTH],
     )
 
 
@@ -74,6 +91,7 @@ class PendingWork:
 
     Attributes:
         letters: The oldest `MAX_LETTERS` dead letters.
+        key_letters: Those of them that belong to an entity, without their events, by entity and key.
         calls: The calls that wait for approval, most urgent first.
         unlisted_calls: The number of further calls, which did not fit into the first page of their node.
         calls_since_s: When each of those calls was first seen, by ID.
@@ -85,6 +103,7 @@ class PendingWork:
         self._reading_letters = asyncio.Lock()
         self._stored = (0, 0)  # the number of messages in the dead-letter stream, and its last sequence number
         self.letters: list[LetterSummary] = []
+        self.key_letters: dict[tuple[str, str], dict[int, DeadLetter]] = {}
         self.calls: list[ListedCall] = []
         self.unlisted_calls = 0
         self.calls_since_s: dict[str, float] = {}
@@ -99,18 +118,25 @@ class PendingWork:
         node = self._node
         async with self._reading_letters:
             if (state := await dead_letter_state(node)) is None:
-                self.letters, self._stored = [], (0, 0)  # Creating the streams here would give them the default limits.
+                # Creating the streams here would give them the default limits.
+                self.letters, self.key_letters, self._stored = [], {}, (0, 0)
                 return
             messages, last = self._stored
             if (state.messages, state.last) == self._stored:
                 return
-            letters = list(self.letters) if state.messages - messages == state.last - last > 0 else []
+            only_added = state.messages - messages == state.last - last > 0
+            letters = list(self.letters) if only_added else []
+            by_key = self.key_letters if only_added else {}
             if len(letters) < MAX_LETTERS:
                 async for each in all_letters(node, after=letters[-1].number if letters else 0):
-                    letters.append(summary_of(each))
+                    letters.append(summary := summary_of(each))
+                    if summary.key:
+                        place = each.behavior.partition(".")[0], summary.key
+                        small = replace(each, body=b"", headers={}, traceback="", reason=summary.reason)
+                        by_key.setdefault(place, {})[each.number] = small
                     if len(letters) == MAX_LETTERS:
                         break
-            self.letters, self._stored = letters, (state.messages, state.last)
+            self.letters, self.key_letters, self._stored = letters, by_key, (state.messages, state.last)
 
     async def read_calls(self) -> None:
         from ..._inspection._approvals import ask_desks, by_urgency
@@ -150,16 +176,13 @@ class PendingWork:
             groups.setdefault(letter.group, []).append(letter)
         return dict(sorted(groups.items(), key=lambda item: -len(item[1])))
 
-    def select(
-        self, *, failure: str = "", behavior: str = "", reason: str = "", group: str = "", through: int = 0
-    ) -> list[LetterSummary]:
-        """Return the letters whose reason contains `failure`, and that match the other given values exactly."""
-        wanted = failure.lower()
+    def select(self, *, q: str = "", group: str = "", through: int = 0) -> list[LetterSummary]:
+        """Return the letters that contain `q`, belong to `group`, and have numbers up to `through`."""
+        wanted = q.lower()
         return [
             letter
             for letter in self.letters
-            if wanted in letter.reason.lower()
-            and (not (behavior or reason) or (letter.behavior, letter.reason) == (behavior, reason))
-            and group in ("", letter.group)
+            if group in ("", letter.group)
             and (not through or letter.number <= through)
+            and (not wanted or letter.contains(wanted))
         ]

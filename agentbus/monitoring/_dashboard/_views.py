@@ -6,15 +6,18 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import asdict
+from functools import partial
 from typing import Any
 
 from ..._inspection._cause_tree import CauseTree, rows
-from ..._inspection._dead_letters import payload_text
 from ..._inspection._discovery import BehaviorTotals, Service
 from ..._inspection._problem_tracking import Problem
 from ..._inspection._queries import find_chain
 from ..._lowlevel.telemetry import HistoryEntry
+from ._background_reads import BackgroundReads
+from ._blocked_keys import name_blocked_keys
 from ._broker_view import broker_view
+from ._failed_work import FailedWorkViews
 from ._history_index import (
     FAILURES,
     REPORTS,
@@ -28,9 +31,10 @@ from ._history_index import (
 )
 from ._jobs_view import JobsView
 from ._network import ANSWER_S, NetworkFacts
-from ._pending import LetterSummary
 from ._problems import ProblemList
 from ._samples import HOUR_S
+from ._timeline_views import TimelineViews
+from ._turn_index import TurnIndex
 from ._waterfall import ask_for_steps, waterfall
 
 Json = dict[str, Any]
@@ -42,9 +46,6 @@ CHIPS = 12
 """The number of agents that a node's tile shows before it is expanded."""
 TREE_S = 5.0
 """How long a tree of causes is reused."""
-LETTER_S = 15.0
-"""How long the formatted event of a dead letter is reused."""
-PAYLOAD_CHARACTERS = 65_536
 
 
 class PageViews:
@@ -59,7 +60,10 @@ class PageViews:
         self._facts, self._show_request, self._approval_hint = facts, show_request, approval_hint
         self._descriptions: dict[str, Service] = {}
         self._trees: dict[str, tuple[float, list[tuple[str, str, str, str]]]] = {}
-        self._letters: dict[LetterSummary, tuple[float, Json]] = {}
+        self._calls = BackgroundReads[Json](facts)
+        self.turns = TurnIndex(facts)
+        self._timelines = TimelineViews(facts, self.turns, show_request)
+        failed_work = FailedWorkViews(facts, self.turns, show_request)
         self._jobs_view = JobsView(facts)
         self.by_name: dict[str, Callable[[Query, list[Problem]], Awaitable[Json]]] = {
             "problems": self._problems,
@@ -69,10 +73,13 @@ class PageViews:
             "jobs": self._jobs,
             "conversations": self._conversations,
             "conversation": self._conversation,
+            "search": _without_problems(self._timelines.search),
+            "turns": _without_problems(self._timelines.turns),
             "turn": self._turn,
+            "key": _without_problems(self._timelines.key),
             "approvals": self._approvals,
-            "dead-letters": self._dead_letters,
-            "dead-letter": self._dead_letter,
+            "dead-letters": _without_problems(failed_work.groups),
+            "dead-letter": _without_problems(failed_work.letter),
             "history": self._history,
         }
         self.problems = facts.after_poll = ProblemList(facts).current
@@ -81,11 +88,12 @@ class PageViews:
         """Return a view, together with what the page shows around every view."""
         facts, problems = self._facts, self.problems()
         view = await self.by_name[name](query, problems)
+        self.turns.keep_current()
         causes = [problem for problem in problems if not problem.cause]
         counts = {
             "problems": len(causes),
             "approvals": facts.pending.call_count,
-            "dead-letters": len(facts.pending.letters),
+            "dead-letters": len(facts.pending.letters) + len(self.turns.failed),
         }
         return {
             "realm": facts.realm,
@@ -111,6 +119,7 @@ class PageViews:
         shown = [card for at, (key, card) in enumerate(cards.items()) if at < 2 * PAGE or key == wanted]
         for card in shown:
             card |= {"effects": [_card(each) for each in card["effects"][:CHIPS]], "more": len(card["effects"][CHIPS:])}
+            await _lead_to_work(facts, card)
         unread = [source for source in ("Agents", "Broker", "History") if not facts.may_read(source)]
         return {
             "problems": shown,
@@ -227,7 +236,7 @@ class PageViews:
         newest = list(history.conversations.items())[: -2 * PAGE - 1 : -1]
         return {
             "sum": asdict(history.totals(time.time())),
-            "running": self._running()[:PAGE],
+            "running": [turn for turn in self._running() if turn["session"] or not turn["durable"]][:PAGE],
             "conversations": [asdict(totals) | {"agent": key[0], "session": key[1]} for key, totals in newest],
             "budgets": [asdict(use) for use in self._facts.pending.budgets[:20]],
         }
@@ -242,7 +251,17 @@ class PageViews:
         return {"turns": [_turn(entry) for entry in turns], "before": before, "sum": asdict(totals), "running": running}
 
     async def _turn(self, query: Query, _: list[Problem]) -> Json:
-        facts, wanted = self._facts, query.get("id", "")[:1000]
+        """The calls of a turn can take seconds to find, so they do not delay the timeline of a durable turn."""
+        shown = await self._timelines.turn(query)
+        wanted = shown["timeline"]["id"] if shown["timeline"] else query.get("id", "")[:1000]
+        if shown["timeline"] or shown["matches"]:
+            calls = await self._calls.latest(wanted, partial(self._calls_of, wanted))
+        else:
+            calls = await self._calls_of(wanted)
+        return shown | (calls or {"turns": [], "running": [], "tree": [], "steps": None})
+
+    async def _calls_of(self, wanted: str) -> Json:
+        facts = self._facts
         running = [turn for turn in self._running() if turn["id"] == wanted]
         at_s, tree = self._trees.get(wanted, (0.0, []))
         if wanted and time.time() - at_s > TREE_S and facts.node.transport.connected:
@@ -275,37 +294,6 @@ class PageViews:
         )
         return found[:PAGE], found[PAGE - 1].sequence if len(found) > PAGE else 0
 
-    async def _dead_letters(self, query: Query, _: list[Problem]) -> Json:
-        pending = self._facts.pending
-        letters = pending.select(failure=query.get("failure", ""), group=query.get("group", ""))
-        groups = list(pending.groups(letters).values())
-        return {
-            "count": len(letters),
-            "through": letters[-1].number if letters else 0,
-            "more": max(0, len(groups) - PAGE),
-            "groups": [
-                group[-1]._asdict()
-                | {"count": len(group), "first_s": group[0].at_s, "last_s": group[-1].at_s}
-                | {"expired": sum(each.needs_force() for each in group)}
-                for group in groups[:PAGE]
-            ],
-            "letters": [letter._asdict() for letter in letters[: -PAGE - 1 : -1]] if query.get("group") else [],
-        }
-
-    async def _dead_letter(self, query: Query, _: list[Problem]) -> Json:
-        facts, wanted = self._facts, query.get("number", "")
-        listed = next((each for each in facts.pending.letters if str(each.number) == wanted), None)
-        if listed is None:
-            return {"letter": None}
-        at_s, shown = self._letters.get(listed, (0.0, {}))
-        if time.time() - at_s > LETTER_S and facts.node.transport.connected:
-            letter = await facts.node.dead_letters.show(listed.number)
-            text = await payload_text(facts.node, letter, self._show_request)
-            shown = {"payload": text[:PAYLOAD_CHARACTERS], "omitted": max(0, len(text) - PAYLOAD_CHARACTERS)}
-            shown |= {"traceback": letter.traceback, "attempts": letter.attempts, "subject": letter.subject}
-            put_newest(self._letters, listed, (time.time(), shown), 16)
-        return {"letter": listed._asdict() | shown}
-
     async def _approvals(self, query: Query, _: list[Problem]) -> Json:
         facts, calls = self._facts, self._facts.pending.calls[:PAGE]
         if calls and (wanted := query.get("id", "")):  # A list leaves out large requests.
@@ -329,6 +317,18 @@ class PageViews:
             for each in calls
         ]
         return {"calls": listed, "more": max(0, facts.pending.call_count - len(listed)), "hint": self._approval_hint}
+
+
+def _without_problems(view: Callable[[Query], Awaitable[Json]]) -> Callable[[Query, list[Problem]], Awaitable[Json]]:
+    return lambda query, _: view(query)
+
+
+async def _lead_to_work(facts: NetworkFacts, card: Json) -> None:
+    """Link a card to the turn or the key that its cause has stopped, because the controls are there."""
+    await name_blocked_keys(facts, card)
+    work = (each["view"] for each in card["effects"] if each["view"][0] in ("turn", "turns", "key"))
+    if card["view"][0] == "agent":
+        card["view"] = next(work, card["view"])
 
 
 def _card(problem: Problem) -> Json:

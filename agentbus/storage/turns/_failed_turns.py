@@ -26,7 +26,7 @@ from ...messaging._encoding._causes._codec import write_cause
 from .._blobs import blob_deletions, blob_id, blob_writes, read_blob
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed, read_confirmed
-from .._store_interface import Delete
+from .._store_interface import Delete, Entry
 from ._codec import HEAD, FailedTurn, FailedTurnData, TurnAsked, TurnReceipt, encode
 from ._delivered_errors import is_error_delivered
 from ._failure_rules import is_deliberate, may_have_had_effect
@@ -64,13 +64,17 @@ def _record_key(agent: str, turn: str) -> str:
 
 async def list_failed(bucket: Bucket, agent: str = "*") -> list[FailedTurn]:
     """Return the failed turns of one agent or of all agents, oldest first."""
-    found: list[FailedTurn] = []
-    for entry in await bucket.entries(f"{agent}.{RECORDS}.*"):
-        with suppress(DecodeError):
-            failed = FailedTurn.FromString(entry.value)
-            if entry.key == _record_key(failed.agent, failed.id):  # Only the key proves who has written a record.
-                found.append(failed)
-    return sorted(found, key=lambda each: each.failed_s)
+    records = map(parse_failed, await bucket.entries(f"{agent}.{RECORDS}.*"))
+    return sorted((each for each in records if each is not None), key=lambda each: each.failed_s)
+
+
+def parse_failed(entry: Entry) -> FailedTurn | None:
+    """Return the record in an entry of the bucket, or None if the record is invalid."""
+    with suppress(DecodeError):
+        failed = FailedTurn.FromString(entry.value)
+        if entry.key == _record_key(failed.agent, failed.id):  # Only the key proves who has written a record.
+            return failed
+    return None
 
 
 async def read_failed(bucket: Bucket, agent: str, turn: str) -> FailedTurn | None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
 
 from ...errors import TurnCancelled
 from .._key_value_bucket import Bucket
@@ -11,7 +13,7 @@ from ._addresses import TurnAddress
 from ._codec import FailedTurn, TurnReceipt, TurnRecord, decode
 from ._failed_turns import describe_error
 from ._journal_writer import key_of
-from ._machine import CallOutage, TurnClaimed, TurnEnded, TurnRetried
+from ._machine import CallOutage, Entry, TurnClaimed, TurnEnded, TurnRetried
 from ._parked_turns import wait_key
 from ._submitted_events import SubmittedEvent
 
@@ -71,6 +73,61 @@ def summarize_submitted(address: TurnAddress, event: SubmittedEvent) -> TurnSumm
     )
 
 
+class Progress(NamedTuple):
+    """What the last value of a journal shows. `end` is the state of a turn that has ended."""
+
+    end: str = ""
+    activity: str = ""
+    error: str = ""
+
+
+def progress_in(entries: Sequence[Entry]) -> Progress:
+    """Describe the entries of a journal's last value."""
+    if end := next((each for each in entries if isinstance(each, TurnEnded)), None):
+        state, error = describe_end(end.failure)
+        return Progress(end=state, error=error)
+    if retry := next((each for each in entries if isinstance(each, TurnRetried)), None):
+        return Progress(activity="retrying", error=retry.error)
+    outages = {each.name: each.status for each in entries if isinstance(each, CallOutage)}
+    if status := next(filter(None, outages.values()), None):
+        return Progress(activity="retrying", error=status)
+    return Progress()
+
+
+def claimed_method(entries: Sequence[Entry]) -> str | None:
+    """Return the method in the entries of a journal's value 1, or None if no host has claimed the turn."""
+    return next((each.behavior for each in entries if isinstance(each, TurnClaimed)), None)
+
+
+def is_turn(head: TurnRecord, last: int, receipt: TurnReceipt) -> bool:
+    """Return False for the journal of a request that has joined another turn, or was refused or interrupted."""
+    lacks_receipt = bool(head.receipt_key) and receipt.turn != head.id
+    return not head.joined and not (last == 0 and (head.refused or lacks_receipt))
+
+
+def summarize_journal(
+    agent: str,
+    turn: str,
+    receipt: TurnReceipt,
+    claimed: str | None,
+    progress: Progress,
+    *,
+    changed_s: float,
+    is_parked: bool,
+) -> TurnSummary:
+    """Describe a turn from the parts of its journal. For `claimed`, see `claimed_method`."""
+    return TurnSummary(
+        agent=agent,
+        id=turn,
+        method=receipt.behavior if claimed is None else claimed,
+        chosen_id=receipt.id,
+        state=progress.end or ("waiting" if claimed is None else "running"),
+        activity=progress.activity or ("parked" if is_parked and not progress.end else ""),
+        changed_s=changed_s,
+        error=progress.error,
+    )
+
+
 async def summarize(bucket: Bucket, key: str, last: int, turn: str = "") -> TurnSummary | None:
     """Describe the journal whose last value has the number `last`.
 
@@ -79,41 +136,19 @@ async def summarize(bucket: Bucket, key: str, last: int, turn: str = "") -> Turn
     newest = await backend_of(bucket).latest(f"{key}.{last}", confirmed=False)
     if newest is None or newest.entry.deleted:
         return None
-    entries = decode(newest.entry.value, key)
-    end = next((each for each in entries if isinstance(each, TurnEnded)), None)
-    if end and not turn:
+    progress = progress_in(decode(newest.entry.value, key))
+    if (progress.end and not turn) or (first := await bucket.get(f"{key}.0")) is None:
         return None
-    first = await bucket.get(f"{key}.0")
-    if first is None or (head := TurnRecord.FromString(first.value)).joined:
-        return None
-    if last == 0 and (head.refused or await _lacks_receipt(bucket, head)):
+    head = TurnRecord.FromString(first.value)
+    receipt = await _receipt_in(bucket, head)
+    if not is_turn(head, last, receipt):
         return None
     second = await bucket.get(f"{key}.1")
-    claims = [each for each in decode(second.value, key) if isinstance(each, TurnClaimed)] if second else []
-    receipt = await _receipt_in(bucket, head)
-    summary = TurnSummary(
-        agent=key.partition(".")[0],
-        id=turn or head.id,
-        method=claims[0].behavior if claims else receipt.behavior,
-        chosen_id=receipt.id,
-        state="running" if claims else "waiting",
-        changed_s=newest.time_s,
-    )
-    if end is not None:
-        state, error = describe_end(end.failure)
-        return replace(summary, state=state, error=error)
-    if retry := next((each for each in entries if isinstance(each, TurnRetried)), None):
-        return replace(summary, activity="retrying", error=retry.error)
-    outages = {each.name: each.status for each in entries if isinstance(each, CallOutage)}
-    if status := next(filter(None, outages.values()), None):
-        return replace(summary, activity="retrying", error=status)
-    is_waiting = await bucket.get(wait_key(summary.agent, summary.id)) is not None
-    return replace(summary, activity="parked") if is_waiting else summary
-
-
-async def _lacks_receipt(bucket: Bucket, head: TurnRecord) -> bool:
-    """Return whether a request with an id has left a journal but no receipt, as after a refusal or interruption."""
-    return bool(head.receipt_key) and (await _receipt_in(bucket, head)).turn != head.id
+    claimed = claimed_method(decode(second.value, key)) if second else None
+    agent = key.partition(".")[0]
+    turn = turn or head.id
+    is_parked = progress == Progress() and await bucket.get(wait_key(agent, turn)) is not None
+    return summarize_journal(agent, turn, receipt, claimed, progress, changed_s=newest.time_s, is_parked=is_parked)
 
 
 async def read_receipt(bucket: Bucket, agent: str, turn: str) -> TurnReceipt:

@@ -136,12 +136,12 @@ async def test_problems_and_controls_of_a_troubled_shop(tmp_path, url):
             tree = (await view(page, f"turn?id={turns[1]['id']}"))["tree"]
             assert any("assistant asks stock" in row[1] for row in tree)
 
-            letters = await view(page, "dead-letters?failure=OARS")
+            letters = await view(page, "dead-letters?q=OARS")
             assert letters["count"] == 2
             shop.billing.fixed = True
-            assert (await act(page, "retry", failure="OARS", through=letters["through"])).is_success
+            assert (await act(page, "retry", q="OARS", through=letters["through"])).is_success
             await until(lambda: shop.billing.billed == ["oars", "oars"])
-            assert (await act(page, "retry", failure="OARS", through=letters["through"])).status_code == 409
+            assert (await act(page, "retry", q="OARS", through=letters["through"])).status_code == 409
             assert (await act(page, "drop")).status_code == 400
             assert (await act(page, "drop", through=(await view(page, "dead-letters"))["through"])).is_success
             assert await shop.client.dead_letters.ls() == []
@@ -152,7 +152,7 @@ async def test_problems_and_controls_of_a_troubled_shop(tmp_path, url):
             with pytest.raises(Refused, match="paid twice"):
                 await shop.refund
 
-            assert [turn["id"] for turn in talks["running"]] == [shop.turn]
+            assert [row["name"] for row in (await view(page, "turns?state=running"))["rows"]] == [shop.turn]
             assert (await act(page, "cancel", id=shop.turn)).is_success
             await view(page, "history?q=turn+cancelled+research", lambda v: v["entries"])
             assert (await act(page, "dismiss", key="vanished/back-2")).is_success
@@ -297,7 +297,8 @@ async def test_the_role_decides_what_is_shown_and_allowed(tmp_path):
     async with secured(tmp_path, Layout(realm="shop")) as realm:
         back = Identity.load(realm.identity("back", ["stock"]))
         async with Node(identity=back, agents=[Stock()]) as node:
-            for role, controls in (("operator", ["retry", "drop", "cancel", "dismiss"]), ("observer", [])):
+            allowed = ["retry", "drop", "cancel", "dismiss", "retry-turns", "dismiss-turns", "skip"]
+            for role, controls in (("operator", allowed), ("observer", [])):
                 async with opened(tmp_path, identity=Identity.load(realm.identity(role, [], role=role))) as page:
                     first = await view(page, "problems", lambda v: v["agents"] and (v["complete"] or v["unread"]))
                     assert (first["complete"], first["unread"]) == (

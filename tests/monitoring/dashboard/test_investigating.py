@@ -67,17 +67,17 @@ async def test_letters_are_grouped_by_cause_and_show_their_payload_and_traceback
         assert (await view(page, "dead-letter?number=x"))["letter"] is None
 
         assert (await act(page, "drop", group=old["group"], through=found["through"])).is_success
-        assert (await act(page, "drop", group=tax["group"], failure="tax 2", through=found["through"])).is_success
+        assert (await act(page, "drop", group=tax["group"], q="tax 2", through=found["through"])).is_success
         assert (await view(page, "dead-letters"))["count"] == 7
-        listed = (await view(page, f"dead-letters?group={tax['group']}"))["letters"]
-        assert [each["reason"][-1] for each in listed] == ["4", "3", "1"]
+        listed = (await view(page, f"dead-letters?group={tax['group']}"))["rows"]
+        assert [each["error"][-1] for each in listed] == ["4", "3", "1"]
 
         subject = (await node.dead_letters.show(price["number"])).subject
         await node.transport.store(subject, b"{", message_id="3", headers={"Content-Type": "application/json"})
-        (broken,) = (await view(page, "dead-letters?failure=SchemaMismatch", lambda v: v["count"]))["groups"]
+        (broken,) = (await view(page, "dead-letters?q=SchemaMismatch", lambda v: v["count"]))["groups"]
         assert (await view(page, f"dead-letter?number={broken['number']}"))["letter"]["payload"] == "{"
         await node.transport.store(subject, b"\x00?", message_id="4")
-        await view(page, "dead-letters?failure=SchemaMismatch", lambda v: v["count"] == 2)
+        await view(page, "dead-letters?q=SchemaMismatch", lambda v: v["count"] == 2)
         assert "2 bytes" in (await view(page, f"dead-letter?number={broken['number'] + 1}"))["letter"]["payload"]
 
 

@@ -9,8 +9,8 @@ const REFRESH_MS = 1000;
 const TIMEOUT_MS = 30000;
 const FRESH_S = 10;
 const NAVIGATION = {
-  problems: "Problems", broker: "Broker", nodes: "Nodes", jobs: "Jobs", conversations: "Conversations", approvals: "Approvals",
-  "dead-letters": "Dead letters", history: "History",
+  problems: "Problems", broker: "Broker", nodes: "Nodes", jobs: "Jobs", turns: "Turns", conversations: "Conversations",
+  approvals: "Approvals", "dead-letters": "Failed work", history: "History",
 };
 const element = (id) => document.getElementById(id);
 const basePath = new URL(document.baseURI).pathname;
@@ -43,6 +43,10 @@ async function refresh() {
     const answer = await call(view + location.search, { signal: AbortSignal.timeout(TIMEOUT_MS) });
     if (request !== latestRequest) return;
     [status, trouble, clock.now] = [{ ...answer, received: Date.now() }, "", answer.now_s];
+    if (answer.view.open && moved) { // A search with one match. Back must not return to it.
+      history.replaceState(null, "", address(...answer.view.open));
+      return refresh();
+    }
     content = VIEWS[view][0](answer.view, Object.fromEntries(new URLSearchParams(location.search)), answer.controls);
   } catch (error) {
     if (request !== latestRequest) return;
@@ -103,9 +107,10 @@ function toast(text, tone) {
 }
 
 /** Ask for confirmation. The request is fixed now, so later updates of the page cannot change what is confirmed. */
-function ask({ label, name, body, question, tone, detail, reason }) {
+function ask({ label, name, body, question, tone, detail, reason, force }) {
   const dialog = element("dialog");
   const input = reason && h("input", { maxlength: 200 });
+  const forced = force && h("input", { type: "checkbox" });
   const back = h("button", { type: "button", autofocus: true }, "Back");
   const confirm = h(`button.${tone}`, label);
   const form = h(
@@ -114,13 +119,14 @@ function ask({ label, name, body, question, tone, detail, reason }) {
     h("h2", { id: "question" }, question),
     detail && block(detail),
     input && h("label", "Reason (optional)", input),
+    forced && h("label.option", forced, "Also force the retry, even if that can repeat an effect"),
     h("div.buttons", back, confirm),
   );
   back.onclick = () => dialog.close();
   form.onsubmit = async () => {
     toast("Working…", "info");
     try {
-      const sent = JSON.stringify(input ? { ...body, reason: input.value } : body);
+      const sent = JSON.stringify({ ...body, ...(input && { reason: input.value }), ...(forced && { force: forced.checked }) });
       const answer = await call(`actions/${name}`, { method: "POST", headers: { "Content-Type": "application/json" }, body: sent });
       toast(`${answer.text}.`, "good");
     } catch (error) {
@@ -157,10 +163,14 @@ document.addEventListener("click", (event) => {
 document.addEventListener("submit", (event) => {
   if (!event.target.dataset.view) return;
   event.preventDefault();
-  go(address(event.target.dataset.view, Object.fromEntries(new FormData(event.target))));
+  const fields = [...new FormData(event.target)].map(([name, value]) => [name, value.trim()]);
+  go(address(event.target.dataset.view, Object.fromEntries(fields)));
 });
 document.addEventListener("visibilitychange", refresh);
-addEventListener("popstate", refresh);
+addEventListener("popstate", () => {
+  element("dialog").close(); // Its question belongs to the view that was left.
+  refresh();
+});
 
 const start = new URL(location);
 start.searchParams.delete("again"); // see locked.html

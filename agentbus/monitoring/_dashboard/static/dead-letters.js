@@ -1,62 +1,98 @@
-// Dead letters in groups of one cause, the letters of one group, and one letter.
+// Dead letters and failed turns in groups of one cause, the members of a group, and one letter.
 
 import { h } from "./dom.js";
-import { block, control, empty, failure, heading, link, number, plural, searchForm, section, table, time } from "./parts.js";
+import { badge, block, control, empty, failure, heading, link, number, pager, plural, searchForm, section, table, time } from "./parts.js";
+import { otherRetries } from "./timeline.js";
+import { stillReading } from "./turns.js";
 
 const cause = (letter) => `${letter.error_type} in ${letter.behavior}`;
 const place = (letter) => letter.raised_at && h("p.muted", "Raised at ", h("span.tree", letter.raised_at));
 const risk = (expired) => `The receipts for the requests of ${plural(expired, "letter")} may have expired, so a retry can make those requests take effect twice.`;
 
-export function deadLetters({ groups, letters, count, through, more }, { failure: text = "", group: opened = "" }, controls) {
-  const buttons = (amount, filter, detail, expired = 0) => {
-    const counted = plural(amount, "dead letter");
-    return controls.includes("retry") && h(
-      "div.buttons",
-      control(`Retry ${number(amount)}`, "retry", filter, `Deliver ${counted} again?`, { detail, tone: "primary" }),
-      expired > 0 && control("Force retry", "retry", { ...filter, force: true }, `Deliver ${counted} again, although receipts may have expired?`, { detail: risk(expired), tone: "danger" }),
-      control(`Drop ${number(amount)}`, "drop", filter, `Delete ${counted} permanently?`, { detail, tone: "danger" }),
-    );
-  };
-  const card = (group) =>
-    h(
+function letterButtons(amount, filter, detail, expired = 0) {
+  const counted = plural(amount, "dead letter");
+  return h(
+    "div.buttons",
+    control(`Retry ${number(amount)}`, "retry", filter, `Deliver ${counted} again?`, { detail, tone: "primary" }),
+    expired > 0 && control("Force retry", "retry", { ...filter, force: true }, `Deliver ${counted} again, although receipts may have expired?`, { detail: risk(expired), tone: "danger" }),
+    control(`Drop ${number(amount)}`, "drop", filter, `Delete ${counted} permanently?`, { detail, tone: "danger" }),
+  );
+}
+
+function turnButtons(amount, filter, detail) {
+  const counted = plural(amount, "failed turn");
+  return h(
+    "div.buttons",
+    control(`Retry ${number(amount)}`, "retry-turns", filter, `Run ${counted} again?`, { detail, tone: "primary" }),
+    control(`Dismiss ${number(amount)}`, "dismiss-turns", filter, `Remove ${counted} from the list permanently?`, { detail, tone: "danger" }),
+  );
+}
+
+export function deadLetters(facts, { q = "", group: opened = "" }, controls) {
+  const { groups, rows, count, turn_count, through, more } = facts;
+  const mayAct = controls.includes("retry");
+  const card = (group) => {
+    const isTurns = group.kind === "turns";
+    const filter = { q, group: group.group, through: group.through ?? through };
+    const buttons = mayAct && (isTurns ? turnButtons : letterButtons)(group.count, filter, group.group, group.expired);
+    return h(
       "li.card",
       { "data-key": group.group },
-      h("div.row", h("div.cause", h("h2", cause(group)), place(group)), buttons(group.count, { failure: text, group: group.group, through }, group.group, group.expired)),
-      h("p.muted", h("strong", plural(group.count, "letter")), " · first ", time(group.first_s), " · latest ", time(group.last_s), group.durable && ` · durable name ${group.durable}`),
+      h("div.row", h("div.cause", h("h2", cause(group)), place(group)), buttons),
+      h("p.muted", h("strong", plural(group.count, isTurns ? "failed turn" : "dead letter")), " · first ", time(group.first_s), " · latest ", time(group.last_s), group.durable && ` · durable name ${group.durable}`),
       failure(group.reason),
       group.expired > 0 && h("p", risk(group.expired)),
       !opened && h(
         "p.links",
-        link("Payload and traceback of the latest", "dead-letter", { number: group.number }),
-        group.count > 1 && link("List the letters", "dead-letters", { failure: text, group: group.group }),
+        isTurns ? link("Request and steps of the latest", "turn", group.place) : link("Payload and traceback of the latest", "dead-letter", { number: group.number }),
+        group.count > 1 && link(isTurns ? "List the turns" : "List the letters", "dead-letters", { q, group: group.group }),
       ),
     );
-  const cells = (letter) => [link(`Letter ${letter.number}`, "dead-letter", { number: letter.number }), time(letter.at_s), letter.reason];
-  const selection = `${plural(count, "dead letter")}${text && ` with “${text}” in the failure`}`;
-  const none = text ? "No dead letter has this failure." : opened ? "This group has no letters any more." : "There are no dead letters.";
+  };
+  const cells = (row) => [link(row.name, ...row.view), badge(row.kind), time(row.at_s), row.handler, row.values, row.error];
+  const matching = q && ` with “${q}”`;
+  const amounts = [count && plural(count, "dead letter"), turn_count && plural(turn_count, "failed turn")].filter(Boolean);
+  const none = q ? "No dead letter or failed turn contains this text." : opened ? "This group is now empty." : "There are no dead letters and no failed turns.";
+  const all = mayAct && !turn_count && groups.length > 1 && letterButtons(count, { q, through }, `All dead letters${matching}`);
   return [
-    heading("Dead letters", opened ? link("All groups", "dead-letters") : "Durable events that their handler could not process", searchForm("dead-letters", "failure", text, "Filter by failure")),
-    count ? h("div.row.selection", h("strong", selection), groups.length > 1 && buttons(count, { failure: text, through }, selection)) : empty(none),
+    heading(
+      "Failed work",
+      opened ? link("All groups", "dead-letters") : "Dead letters and failed turns, grouped by their cause",
+      searchForm("dead-letters", "q", q, "Handler, error or id", { group: opened }),
+    ),
+    stillReading(facts),
+    amounts.length ? h("div.row.selection", h("strong", amounts.join(" and "), matching), all) : facts.complete && empty(none),
     h("ul.stack", groups.map(card)),
-    more > 0 && empty(`${plural(more, "more group")} are not shown. Use the filter.`),
-    letters.length > 0 && section(
-      count > letters.length ? `The newest ${letters.length} letters` : "Letters",
-      table(["Letter", "Time", "Failure"], letters, cells, (letter) => letter.number),
+    more > 0 && empty(`${plural(more, "more group")} are not shown. Use the search.`),
+    rows.length > 0 && section(
+      "Newest first",
+      table(["Work", "Kind", "Time", "Handler", "Values", "Failure"], rows, cells, (row) => JSON.stringify(row.view)),
+      pager("dead-letters", { q, group: opened }, facts),
     ),
   ];
 }
 
-export function deadLetter({ letter }) {
+export function deadLetter({ letter }, parameters, controls) {
   if (!letter) return [heading("Dead letter", link("All groups", "dead-letters")), empty("This letter does not exist. It may have been retried or dropped.")];
+  const mayAct = controls.includes("retry");
+  const selected = { number: letter.number };
+  const buttons = h(
+    "div.buttons",
+    control("Retry", "retry", selected, `Deliver dead letter ${letter.number} again?`, { detail: letter.group, tone: "primary" }),
+    control("Drop", "drop", selected, `Delete dead letter ${letter.number} permanently?`, { detail: letter.group, tone: "danger" }),
+  );
   const read = letter.payload !== undefined;
   return [
-    heading(`Dead letter ${letter.number}`, link("All letters of this group", "dead-letters", { group: letter.group })),
+    heading(`Dead letter ${letter.number}`, link("All letters of this group", "dead-letters", { group: letter.group }), mayAct && buttons),
     h(
       "div.card",
       h("h2", cause(letter)),
       place(letter),
       h("p.muted", time(letter.at_s), letter.durable && ` · durable name ${letter.durable}`, read && ` · ${plural(letter.attempts, "attempt")} · ${letter.subject}`),
+      letter.key && h("p", "Key ", link(letter.key, "key", { agent: letter.behavior.split(".")[0], key: letter.key })),
       failure(letter.reason),
+      letter.expired && h("p", risk(1)),
+      mayAct && otherRetries("retry", selected, `dead letter ${letter.number}`),
     ),
     read && [
       section("Payload", h("div.card.text", block(letter.payload)), letter.omitted > 0 && h("p.pager.muted", `For the remaining ${plural(letter.omitted, "character")}, run agentbus dead show ${letter.number}.`)),

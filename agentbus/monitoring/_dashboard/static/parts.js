@@ -49,9 +49,9 @@ export const empty = (text) => h("p.empty", text);
 
 export const section = (title, ...content) => h("section", { "data-key": title }, h("h2", title), content);
 
-/** A button that first asks `question`, and then posts `body` to the action `name`. */
-export function control(label, name, body, question, { tone = "plain", detail = "", reason = false } = {}) {
-  const request = JSON.stringify({ label, name, body, question, tone, detail, reason });
+/** A button that first asks `question`, and then posts `body` to the action `name`. `reason` and `force` add those fields to the dialog. */
+export function control(label, name, body, question, { tone = "plain", detail = "", reason = false, force = false } = {}) {
+  const request = JSON.stringify({ label, name, body, question, tone, detail, reason, force });
   return h(`button.${tone}`, { "data-action": "ask", "data-request": request }, label);
 }
 
@@ -81,13 +81,21 @@ export function table(columns, rows, cells, key = () => null) {
   );
 }
 
-export function searchForm(view, name, value, label) {
+/** A search field. `kept` has the other parameters of the view. */
+export function searchForm(view, name, value, label, kept = {}) {
   return h(
     "form.search",
     { role: "search", "data-view": view, "data-key": `search ${value}` },
     h("input", { type: "search", name, value, placeholder: label, "aria-label": label, maxlength: 400 }),
+    Object.entries(kept).map(([name, value]) => h("input", { type: "hidden", name, value })),
     h("button", "Search"),
   );
+}
+
+/** Links to the neighboring pages of a list. */
+export function pager(view, parameters, { page, pages }) {
+  const step = (text, target) => target >= 1 && target <= pages && link(text, view, { ...parameters, page: target });
+  return pages > 1 && h("p.pager.links", step("Newer", page - 1), h("span.muted", `Page ${number(page)} of ${number(pages)}`), step("Older", page + 1));
 }
 
 export const block = (text) => h("pre", { tabindex: 0 }, text);

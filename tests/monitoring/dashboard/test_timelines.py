@@ -1,0 +1,228 @@
+"""The search, the list of turns, the timelines and their controls, through the dashboard's HTTP interface."""
+
+import json
+from dataclasses import replace
+from urllib.parse import urlencode
+
+import pytest
+from google.protobuf.struct_pb2 import Struct
+
+from agentbus import Node
+from agentbus._inspection._dead_letters import payload_values
+from agentbus._inspection._problem_definitions import DEFINITIONS
+from agentbus._inspection._turns import TurnFinder
+from agentbus.demos._temporary_realm import secured
+from agentbus.errors import NotConnected, TurnCancelled
+from agentbus.messaging._durable._dead_letters import DeadLetter, DeadLetters
+from agentbus.monitoring._dashboard import _agent_problems, _turn_index
+from agentbus.security import Identity
+from agentbus.security.realm._permissions import Layout
+from agentbus.storage.turns._journal_writer import key_of
+from bench._harness.waiting import until
+
+from .orders import SECRET, Accounts, Checkout, Mailer, Purchase, confirm_orders, pay, sell
+from .test_dashboard import act, opened, quick_rounds, server, url, view  # noqa: F401 - fixtures
+
+# ruff: noqa: F811
+
+pytestmark = pytest.mark.slow
+
+
+def path(name, parameters):
+    return f"{name}?{urlencode(parameters)}"
+
+
+def steps(shown):
+    return [(each["name"], each["status"]) for each in shown["timeline"]["entries"] if each["kind"] == "step"]
+
+
+def has_stage(stage):
+    return lambda shown: shown["timeline"] and shown["timeline"]["stage"] == stage
+
+
+async def search_and_retry(page, node, checkout):
+    turn = await sell(node, "A-1", "boat")
+    target = path(
+        *(await view(page, "search?q=A-1", lambda v: v["rows"] and v["rows"][0]["stage"] == "failed"))["open"]
+    )
+    failed = await view(page, target)
+    assert steps(failed) == [("charge", "done"), ("ship", "failed")]
+    assert json.loads(failed["timeline"]["input"]) == {"order": "A-1", "item": "boat"}
+    assert "KeyError: 'boat'" in failed["timeline"]["error"]
+    assert SECRET not in json.dumps(failed)
+
+    checkout.fixed = True
+    assert (await act(page, "retry-turns", **failed["timeline"]["place"])).json() == {"text": "Retried 1 turn"}
+    assert (await turn.result()).item == "boat"
+    retried = await view(page, target, lambda v: v["timeline"]["status"] == "completed")
+    assert steps(retried) == [("charge", "done"), ("ship", "failed"), ("ship", "done")]
+    assert (await view(page, "search?q=A-1"))["open"][1]["id"] == retried["timeline"]["id"]
+    assert (await act(page, "retry-turns", **failed["timeline"]["place"])).status_code == 409
+    assert (checkout.charges, checkout.shipped) == (1, ["boat"])
+
+
+async def test_with_identities_an_operator_searches_reads_and_retries_and_others_do_not(tmp_path):
+    checkout = Checkout()
+    async with secured(tmp_path, Layout(realm="shop", entities=("accounts",))) as realm:
+        identities = {role: Identity.load(realm.identity(role, [], role=role)) for role in ("operator", "observer")}
+        back = Identity.load(realm.identity("back", ["checkout", "accounts"]))
+        async with Node(identity=back, agents=[checkout, Accounts()], drain_s=0.1) as node:
+            async with opened(tmp_path, identity=identities["operator"]) as page:
+                await search_and_retry(page, node, checkout)
+                await pay(node, "K-1", 5)
+                target = path(*(await view(page, "search?q=K-1", lambda v: v["open"]))["open"])
+                await view(page, target, lambda v: v["searched"] and '"cents": "5"' in v["timeline"].get("state", ""))
+                await view(page, "turns", lambda v: v["counts"] == {"ended": 2})
+            async with opened(tmp_path, identity=identities["observer"]) as page:
+                for each in ("search?q=A-1", "turns", target):
+                    assert "Use an operator's identity" in (await page.get(f"/api/{each}")).text
+                assert (await view(page, "turn?id=A-1"))["timeline"] is None
+                assert (await act(page, "retry-turns", id="A-1")).status_code == 403
+
+
+async def test_turns_are_listed_by_stage_and_can_be_cancelled_or_dismissed(tmp_path, url):
+    async with opened(tmp_path, url) as page, Node(url, realm="shop", agents=[Checkout()], drain_s=0.1) as node:
+        items = {"A-1": "boat", "A-2": "preorder", "A-3": "endless", "A-4": "oars"}
+        turns = {order: await sell(node, order, item) for order, item in items.items()}
+        await view(page, "turns", lambda v: v["counts"] == {"failed": 1, "waiting": 1, "running": 1, "ended": 1})
+        for stage, order in zip(("failed", "waiting", "running", "ended"), items, strict=True):
+            assert [row["name"] for row in (await view(page, f"turns?state={stage}"))["rows"]] == [order]
+        assert [row["name"] for row in (await view(page, "turns?q=keyerror&page=99"))["rows"]] == ["A-1"]
+        finder = await TurnFinder.open(node)
+        listed = [*await finder.failed(), *await finder.unfinished()]
+        assert all(each in list(page.dashboard.views.turns.turns()) for each in listed)
+        talks = await view(page, "conversations")
+        assert (talks["conversations"], talks["running"], talks["sum"]["turns"]) == ([], [], 0)
+
+        cards = (await view(page, "problems", lambda v: "failed_turns" in json.dumps(v)))["problems"]
+        assert [(await view(page, path(*card["view"])))["timeline"]["name"] for card in cards] == ["A-1"]
+
+        sleeping = (await view(page, "turn?id=A-2"))["timeline"]
+        assert [each["name"] for each in sleeping["entries"] if each["status"] == "waiting"] == ["900 s"]
+        async with opened(tmp_path, url, read_only=True) as locked:
+            for action in ("cancel", "retry-turns", "dismiss-turns", "skip"):
+                assert (await act(locked, action, id="A-1")).status_code == 403
+        assert (await act(page, "cancel", **sleeping["place"])).is_success
+        with pytest.raises(TurnCancelled):
+            await turns["A-2"].result()
+        assert "already completed" in (await act(page, "cancel", id="A-4")).text
+        assert (await act(page, "retry-turns", id="A-1", resolution="other")).status_code == 400
+        assert (await act(page, "dismiss-turns", id="A-1")).is_success
+        await view(page, "turns", lambda v: v["counts"] == {"running": 1, "ended": 3})
+
+
+async def test_request_without_a_host_is_found(tmp_path, url):
+    async with Node(url, realm="shop") as node, opened(tmp_path, url) as page:
+        assert (await view(page, "search?q=A-1", lambda v: v["complete"]))["rows"] == []
+        await sell(node, "A-1", "boat")
+        waiting = await view(page, path(*(await view(page, "search?q=A-1"))["open"]), has_stage("waiting"))
+        assert "is the agent running" in (await act(page, "cancel", **waiting["timeline"]["place"])).text
+
+
+async def test_index_forgets_what_was_removed_while_nobody_watched(tmp_path, url, monkeypatch):
+    async with Node(url, realm="shop", agents=[Checkout()], drain_s=0.1) as node, opened(tmp_path, url) as page:
+        await (await sell(node, "A-1", "oars")).result()
+        (row,) = (await view(page, "turns", lambda v: v["counts"] == {"ended": 1}))["rows"]
+        bucket = (await TurnFinder.open(node)).bucket
+        for key in await bucket.keys(f"{key_of('checkout', row['view'][1]['id'])}.*"):
+            await bucket.purge(key)
+        monkeypatch.setattr(_turn_index, "FORGOTTEN_S", 0)
+        await view(page, "turns", lambda v: v["complete"] and not v["rows"])
+
+
+async def test_blocked_key_has_one_card_that_leads_to_its_state_and_its_blocker(tmp_path, url, monkeypatch):
+    monkeypatch.setattr("agentbus.entities._copy_status.STALLED_S", 0.5)
+    monkeypatch.setattr(_agent_problems, "TREND_S", 0.5)
+    monkeypatch.setitem(DEFINITIONS, "stalled", replace(DEFINITIONS["stalled"], for_s=0.2))
+    async with Node(url, realm="shop", agents=[Accounts()], drain_s=0.1) as node, opened(tmp_path, url) as page:
+        await pay(node, "fine", 7)
+        await pay(node, "K <1>", 5, -1, 2)
+        (card,) = (await view(page, "problems", lambda v: "is blocked" in json.dumps(v)))["problems"]
+        assert [each["title"] for each in card["effects"]] == ["The key K <1> of accounts is blocked"]
+        assert "K <1>" not in (await page.get("/metrics")).text
+        shown = await view(page, path(*card["view"]), lambda v: v["searched"])
+        assert (shown["timeline"]["status"], json.loads(shown["timeline"]["state"])["cents"]) == ("retrying", "5")
+        assert shown["blocker"]["error"] == "ValueError: the amount is negative"
+        kinds = [(each["kind"], each["status"]) for each in shown["timeline"]["entries"] if each["kind"] != "attempt"]
+        assert kinds == [("event", "stored"), ("event", "waiting"), ("event", "waiting"), ("reminder", "pending")]
+
+        assert (await act(page, "skip", agent="accounts", key="K <1>")).is_success
+        await pay(node, "K <1>", 1)
+        expected = ["stored", "failed", "stored", "stored"]
+        await view(
+            page,
+            path(*card["view"]),
+            lambda v: [each["status"] for each in v["timeline"]["entries"] if each["kind"] == "event"] == expected,
+        )
+        assert (await view(page, "search?q=K+<1>"))["open"] == card["view"]
+        assert (await view(page, "key?agent=nobody&key=x"))["timeline"] is None
+
+        await pay(node, "hanging", 0)
+        await view(page, "problems", lambda v: "The key hanging of accounts is blocked" in json.dumps(v))
+
+
+async def test_letters_and_failed_turns_share_a_list_in_which_one_letter_is_found(tmp_path, url):
+    checkout, mailer = Checkout(), Mailer()
+    async with Node(url, realm="shop", agents=[checkout, mailer]) as node, opened(tmp_path, url) as page:
+        await confirm_orders(node, 131)
+        for order in ("A-1", "B-007"):
+            await sell(node, order, "boat")
+        found = await view(page, "dead-letters", lambda v: (v["count"], v["turn_count"]) == (131, 2))
+        letters, turns = found["groups"]
+        assert (turns["error_type"], turns["behavior"], turns["count"]) == ("KeyError", "checkout.sell", 2)
+        pages = [await view(page, path("dead-letters", {"group": letters["group"], "page": n})) for n in (1, 2, 3)]
+        assert len({row["name"] for each in pages for row in each["rows"]}) == 131
+        assert (await view(page, "dead-letters?q=Mailer.confirm"))["count"] == 131
+        assert [row["kind"] for row in (await view(page, "search?q=B-007"))["rows"]] == ["turn", "dead letter"]
+        assert (await view(page, "search?q=B-00"))["rows"] == []
+        (row,) = (await view(page, "dead-letters?q=b-042"))["rows"]
+        assert (await view(page, "search?q=70042"))["open"] == row["view"]
+
+        mailer.fixed = checkout.fixed = True
+        assert (await act(page, "retry", number=int(row["view"][1]["number"]))).is_success
+        await until(lambda: mailer.sent == ["B-042"])
+        checkout.fixed = False
+        await sell(node, "later", "boat")
+        await view(page, "dead-letters", lambda v: (v["count"], v["turn_count"]) == (130, 3))
+        checkout.fixed = True
+        assert (
+            "Retried 2 turns" in (await act(page, "retry-turns", group=turns["group"], through=turns["through"])).text
+        )
+        await view(page, "turns?state=failed", lambda v: [row["name"] for row in v["rows"]] == ["later"])
+
+
+async def test_interrupted_retry_says_how_many_letters_were_retried(tmp_path, url, monkeypatch):
+    retry = DeadLetters.retry
+
+    async def retry_until_outage(letters, number, **options):
+        if number > 2:
+            raise NotConnected("the broker is not reachable")
+        await retry(letters, number, **options)
+
+    async with Node(url, realm="shop", agents=[Mailer()]) as node, opened(tmp_path, url) as page:
+        await confirm_orders(node, 5)
+        through = (await view(page, "dead-letters", lambda v: v["count"] == 5))["through"]
+        monkeypatch.setattr(DeadLetters, "retry", retry_until_outage)
+        refusal = await act(page, "retry", through=through)
+        assert refusal.json()["error"]["message"].startswith("Retried 2 of 5 dead letters. The action was then inter")
+        await view(page, "history?q=retried+2+of+5", lambda v: v["entries"])
+
+
+NESTED = Struct()
+NESTED.update({"order": {"id": "Ö-7"}})
+
+
+@pytest.mark.parametrize(
+    ("body", "headers", "expected"),
+    [
+        (Purchase(order="A-1", item="two\nlines", customer=42).SerializeToString(), {}, {"A-1", "two\nlines", "42"}),
+        (NESTED.SerializeToString(), {}, {"order", "id", "Ö-7"}),
+        (b'{"order": {"ids": ["\\u00d6-7", 42]}}', {"Content-Type": "application/json"}, {"Ö-7", "42"}),
+        (b"{", {"Content-Type": "application/json"}, set()),
+        (b"\xff\xff", {}, set()),
+    ],
+)
+def test_values_of_a_letter_are_found_without_its_type(body, headers, expected):
+    texts = dict.fromkeys(("consumer", "behavior", "reason", "subject"), "")
+    letter = DeadLetter(number=1, attempts=1, time_s=0, sequence=1, body=body, headers=headers, **texts)
+    assert set(payload_values(letter)) == expected
