@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
+from itertools import chain
 from logging import DEBUG
 from sys import float_info
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -32,8 +33,9 @@ RECENT_JOBS = 200
 MAX_OVERVIEW = 4000
 """The maximum number of decisions in an overview."""
 
-_OUTCOMES = frozenset({"done", "not done", "took it", "gave it back"})
+_OUTCOMES = frozenset({"done", "not done", "finished it", "failed it"})
 """The decisions in an overview. The first fact of each is the job's type or the bidder's behavior."""
+_ATTEMPT = ("behavior", "price", "waited_s")
 _PLAIN = frozenset({int, float, bool, type(None)})
 """Types that are stored without conversion, as short strings are."""
 
@@ -88,11 +90,12 @@ class DecisionHistory:
         clock_us: Returns the time in microseconds since 1970.
     """
 
-    __slots__ = ("_clock_us", "_kept", "_takers")
+    __slots__ = ("_attempts", "_clock_us", "_kept", "_takers")
 
     def __init__(self, clock_us: Callable[[], int]) -> None:
         self._clock_us = clock_us
         self._kept: deque[_Kept] = deque(maxlen=KEPT)
+        self._attempts: deque[_Kept] = deque(maxlen=KEPT // 2)
         self._takers: tuple[Callable[[DecisionRecord], None], ...] = ()
 
     def hand_to(self, take: Callable[[DecisionRecord], None]) -> Callable[[], None]:
@@ -142,6 +145,15 @@ class DecisionHistory:
             facts = {name: _plain(fact) for name, fact in zip(names, values, strict=True)}
             log.debug(f"job {what}", job=job_id(key), **facts)
 
+    def attempted(self, key: JobKey, agent: str, facts: tuple[str, float, float], *, succeeded: bool) -> None:
+        """Record how a winner's attempt at a job has ended. Only `overview` shows this, because it is no decision.
+
+        Args:
+            facts: The winner's behavior, the price, and the seconds from the winner's bid until the job started.
+        """
+        what = "finished it" if succeeded else "failed it"
+        self._attempts.append((key, self._clock_us(), agent, what, _ATTEMPT, facts))
+
     def _hand_on(self, log: FilteringBoundLogger, entry: _Kept) -> None:
         for take in self._takers:
             try:
@@ -155,13 +167,13 @@ class DecisionHistory:
         yield from map(_decided, found[-TOLD:])
 
     def overview(self) -> Iterator[DecisionRecord]:
-        """Yield the decisions that show who did the recent jobs of each type, newest first.
+        """Yield the decisions that show who did the recent jobs of each type. Each kind comes newest first.
 
         The newest award is included too. It shows that this node's buyers are running, even if no job has ended yet.
         """
         found: list[_Kept] = []
         counts: Counter[object] = Counter()
-        for entry in reversed(self._kept):
+        for entry in chain(reversed(self._kept), reversed(self._attempts)):
             _, _, agent, what, _, values = entry
             if what in _OUTCOMES:
                 group, limit = (what, agent, values[0]), RECENT_JOBS

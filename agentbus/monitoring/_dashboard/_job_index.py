@@ -1,13 +1,12 @@
 """Derive the recent jobs of each type, and their bidders, from the nodes' decisions. This module does no I/O.
 
 The buyer's decision ``done`` or ``not done`` is the outcome of a job. But a buyer's decisions are lost when its process
-ends, as `agentbus load` does. The bidder's decision ``took it`` then stands in for the outcome, although it does not
-show whether the job succeeded. A later ``gave it back`` cancels that record.
+ends, as `agentbus load` does. The winners' records ``finished it`` and ``failed it`` then stand in for the outcome: a job
+has failed if none of its attempts has finished.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import median
@@ -24,6 +23,7 @@ MAX_FAILURES = 10
 """The number of failed jobs that are stored for each type, even if they are not among its recent jobs."""
 MAX_BIDDERS = 100
 """The number of bidders that are shown for each type."""
+_ATTEMPTS = ("finished it", "failed it")
 
 
 class Award(NamedTuple):
@@ -34,7 +34,7 @@ class Award(NamedTuple):
 class Job(NamedTuple):
     """An ended job. A failed job has a `reason` and no awards. `confirmed` is whether its buyer has reported it.
 
-    `waited_s` is the time until the job started, which only the buyer of a completed job reports.
+    `waited_s` is the time until the job started, and is known only for a completed job.
     """
 
     id: str
@@ -62,10 +62,13 @@ class JobType:
 
     def add(self, jobs: Iterable[Job]) -> None:
         for job in jobs:
-            if job.confirmed or job.id not in self.jobs:
+            known = self.jobs.get(job.id)
+            if job.confirmed or known is None or (known.reason and not known.confirmed):
                 self.jobs[job.id] = job
-            if job.reason:
-                self.failures[job.id] = job
+            if self.jobs[job.id].reason:
+                self.failures[job.id] = self.jobs[job.id]
+            else:
+                self.failures.pop(job.id, None)
         self.jobs = _newest(self.jobs.values(), RECENT_JOBS)
         self.failures = _newest(self.failures.values(), MAX_FAILURES)
 
@@ -125,24 +128,24 @@ class JobIndex:
 def _jobs_by_type(decisions: Sequence[Json]) -> dict[str, dict[str, Job]]:
     running = {_epoch(each["job"]) for each in decisions if each["what"] in ("awarded", "done", "not done")}
     type_of_behavior = {_behavior(each): _text(each, "type") for each in decisions if each["what"] == "bidder"}
-    given_back = Counter((each["job"], _behavior(each)) for each in decisions if each["what"] == "gave it back")
     found: dict[str, dict[str, Job]] = {}
     for decision in decisions:
-        what, job_id = decision["what"], decision["job"]
-        if what in ("done", "not done"):
+        what, job_id, reason = decision["what"], decision["job"], _text(decision, "reason")
+        confirmed = what in ("done", "not done")
+        if confirmed:
             name, agent = _text(decision, "type"), _text(decision, "winner")
-        elif what == "took it" and _epoch(job_id) not in running and _behavior(decision) in type_of_behavior:
+        elif what in _ATTEMPTS and _epoch(job_id) not in running and _behavior(decision) in type_of_behavior:
             name, agent = type_of_behavior[_behavior(decision)], decision["agent"]
         else:
             continue
-        if what == "took it" and given_back[job_id, _behavior(decision)]:
-            given_back[job_id, _behavior(decision)] -= 1
+        jobs, at_s = found.setdefault(name, {}), decision["at_us"] / 1e6
+        if what in ("not done", "failed it"):
+            jobs.setdefault(job_id, Job(job_id, at_s, [], reason or f"The attempt of {agent} has failed.", confirmed))
             continue
-        waited_s = _number(decision, "waited_s") if "waited_s" in decision["facts"] else None
-        job = Job(job_id, decision["at_us"] / 1e6, [], _text(decision, "reason"), what != "took it", waited_s)
-        job = found.setdefault(name, {}).setdefault(job_id, job)  # A job has a decision for each of its winners.
-        if what != "not done":
-            job.awards.append(Award(agent, _number(decision, "price")))
+        if job_id not in jobs or not jobs[job_id].awards:  # A job has a decision for each of its winners.
+            waited_s = _number(decision, "waited_s") if "waited_s" in decision["facts"] else None
+            jobs[job_id] = Job(job_id, at_s, [], "", confirmed, waited_s)
+        jobs[job_id].awards.append(Award(agent, _number(decision, "price")))
     return found
 
 

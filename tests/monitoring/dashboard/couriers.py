@@ -6,7 +6,10 @@ import asyncio
 from contextlib import suppress
 from random import Random
 
-from agentbus import Agent, AgentBusError, Message, Node, competitive, cooperative, hybrid
+from agentbus import Agent, AgentBusError, Message, Node, Refused, competitive, cooperative, hybrid
+
+BROKEN_KM = 66
+"""Each courier fails at a job of this distance."""
 
 
 class Delivery(Message, package="depot"):
@@ -20,6 +23,8 @@ def courier(policy, fixed: float, per_km: float, **options) -> Agent:
         async def deliver(self, job, ctx):
             if job.held:
                 await asyncio.Event().wait()
+            if job.km == BROKEN_KM:
+                raise Refused("the road is closed")
             return job
 
         @deliver.cost

@@ -21,7 +21,7 @@ from agentbus.security.realm._permissions import Layout
 from agentbus.testing import Simulation
 from tests.bidding.cabs import Cab, Ride, Trip
 
-from .couriers import courier, couriers, offer
+from .couriers import BROKEN_KM, courier, couriers, offer
 from .test_dashboard import opened, view
 
 
@@ -97,6 +97,44 @@ async def test_a_shared_job_counts_once_also_after_its_buyer_has_stopped(start):
         assert sorted(job["awards"][0].agent for job in shown["jobs"]) == sorted(winner.agent for winner in winners)
         assert (shown["unconfirmed"], shown["failures"]) == (unconfirmed, [])
         await asyncio.gather(*(buyer.stop() for buyer in buyers))
+
+
+def figures(shown):
+    prices = sorted(price for job in shown["jobs"] for _, price in job["awards"])
+    return prices, sum(not job["awards"] for job in shown["jobs"]), column(shown, "share")
+
+
+@simulated
+async def test_failed_attempts_are_no_wins_after_the_buyer_has_stopped(start):
+    rank = await start({"bike": courier(cooperative, 1, 1), "van": courier(cooperative, 50, 1)})
+    buyer = await start({})
+    for km in (1, BROKEN_KM, 2, BROKEN_KM, 3):
+        await offer(buyer, km)
+    await asyncio.gather(*(offer(buyer, 9, held=True, deadline_s=2) for _ in range(2)))
+    await asyncio.sleep(5)
+    before = await first_type(rank)
+    await buyer.stop()
+    after = await first_type(rank)
+    assert figures(after) == figures(before) == ([2, 3, 4], 4, {"bike": 1, "van": 0})
+    assert (after["unconfirmed"], len(after["failures"])) == (7, 4)
+
+
+@simulated
+async def test_waits_are_known_after_the_buyer_has_stopped(start):
+    rank = await start({"near": Cab(10)})
+    buyer = await start({})
+    await asyncio.gather(*(buyer.delegate(Ride(takes_s=2), Trip, deadline_s=30) for _ in range(3)))
+    await buyer.stop()
+    assert (await first_type(rank))["waited_s"] == pytest.approx({"median": 2.5, "longest": 4.5}, abs=0.02)
+
+
+def test_a_job_that_another_bidder_finishes_is_no_failure():
+    index, bidder = JobIndex(), decision(0, "bidder", type="a", behavior="b")
+    failed, finished = (decision(1, what, behavior="b", price=2) for what in ("failed it", "finished it"))
+    for decisions, awards in (([failed], []), ([failed, finished], [("buyer", 2)]), ([failed], [("buyer", 2)])):
+        index.observe([bidder, *decisions])
+        shown = index.types["a"].view()
+        assert ([job["awards"] for job in shown["jobs"]], len(shown["failures"])) == ([awards], int(not awards))
 
 
 def test_a_frequent_type_does_not_crowd_a_rare_type_out_of_the_overview():
