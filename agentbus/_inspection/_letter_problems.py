@@ -17,6 +17,8 @@ from ._problem_tracking import Problem
 COUNTED_LETTERS = 10_000
 """The most letters that `read_failures` reads, because each letter contains its event."""
 PAGE = 256
+MAX_CAUSES = 5
+"""The number of exception types that a problem lists."""
 
 
 class LetterFailure(NamedTuple):
@@ -39,11 +41,22 @@ def letter_problems(failures: Iterable[LetterFailure], realm: str = "") -> Itera
             title=f"{behavior} has dead letters",
             since_s=group[0].at_s,
             count=len(group),
-            error=group[-1].reason,
+            error=_causes(group),
             view=("dead-letters", {}),
             own_remedy=command and f"List the letters with {command}. Fix the cause, and then retry or drop them.",
             causes=(f"failure/{behavior.replace('.', '/')}",),
         )
+
+
+def _causes(group: list[LetterFailure]) -> str:
+    """Return the latest reason of each exception type, with the most frequent type first."""
+    by_type: dict[str, list[str]] = {}
+    for each in group:
+        by_type.setdefault(each.reason.partition(":")[0], []).append(each.reason)
+    if len(by_type) == 1:
+        return group[-1].reason
+    frequent = sorted(by_type.values(), key=len, reverse=True)[:MAX_CAUSES]
+    return "\n".join(f"{len(reasons):,} with {' '.join(reasons[-1].split())}" for reasons in frequent)
 
 
 async def read_failures(transport: Transport, realm: str) -> list[LetterFailure]:

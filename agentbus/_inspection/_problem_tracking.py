@@ -28,6 +28,9 @@ class Problem:
         scope: How far an incident has spread, or an empty string. Each new scope gets a notification.
         escalations: How often an incident has worsened. Each escalation gets a notification.
         since_s: When the problem started, or 0 if only the tracker can know that.
+        after_s: If the start was not observed, the last time at which the problem certainly did not exist, or else 0.
+        latest_s: When a repeated failure last occurred, or 0.
+        recovered: Whether the failing code has worked since it was deployed again or retried.
         count: How often it has occurred, or how much it affects.
         error, stack: The latest error, or other details.
         view: The name and the parameters of the dashboard's view with the details.
@@ -42,6 +45,9 @@ class Problem:
     title: str
     view: tuple[str, dict[str, str]] = field(default_factory=lambda: ("broker", {}))
     since_s: float = 0.0
+    after_s: float = 0.0
+    latest_s: float = 0.0
+    recovered: bool = False
     count: int = 1
     error: str = ""
     stack: str = ""

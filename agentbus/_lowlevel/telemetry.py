@@ -5,6 +5,7 @@ from __future__ import annotations
 from ..bidding._decision_history import JOB_OVERVIEW, RECENT_JOBS
 from ..messaging._durable._dead_letters import DeadLetter, durable_of
 from ..messaging._durable._realm_event_history import (
+    RUNNING_S,
     HistoryEntry,
     HistoryWriter,
     follow_history,
@@ -21,6 +22,7 @@ __all__ = [
     "IDENTITY_EXPIRED",
     "JOB_OVERVIEW",
     "RECENT_JOBS",
+    "RUNNING_S",
     "AgentRunner",
     "AgentStatistics",
     "Backlog",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import secrets
 from argparse import Namespace
@@ -11,7 +12,7 @@ from typing import Any
 
 from agentbus._inspection._cluster_state import list_streams
 from agentbus._inspection._queries import CommandConnection
-from agentbus.errors import ConfigurationError, StorageFailed
+from agentbus.errors import ConfigurationError, NotConnected, StorageFailed
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._command_connection import IDENTITY_REMEDY, connecting, refuse_embedded_fallback
 from agentbus.runtime._node import Node
@@ -25,6 +26,8 @@ CONNECT_S = 3.0
 """Seconds for which a refused connection is retried."""
 START_S = 10.0
 """The same, if a server may have to be started first."""
+RETRY_S = 1.0
+"""The pause between two attempts of a command that waits for its broker."""
 
 
 def own_name() -> str:
@@ -120,13 +123,32 @@ async def linked(
         await transport.close()
 
 
-@asynccontextmanager
-async def a_node(arguments: Namespace, *, stored_data: bool = True) -> AsyncGenerator[Node]:
-    """Run a node without agents for one command, in the realm of its arguments or its identity. See `linked`."""
-    configure_logs("error")
+async def _started_node(arguments: Namespace, *, wait: bool) -> Node:
     realm, name = (None, None) if arguments.identity else (arguments.realm, own_name())
-    node = CommandNode(arguments.url, realm=realm, name=name, identity=arguments.identity)
-    await node.start()
+    is_waiting = False
+    while True:
+        node = CommandNode(arguments.url, realm=realm, name=name, identity=arguments.identity)
+        try:
+            await node.start(timeout_s=connect_s(node.transport) if wait and not is_waiting else START_S)
+        except NotConnected as error:
+            if not wait:
+                raise
+            if not is_waiting:
+                note(f"Waiting for the broker: {error}")
+            is_waiting = True
+            await asyncio.sleep(RETRY_S)
+        else:
+            return node
+
+
+@asynccontextmanager
+async def a_node(arguments: Namespace, *, stored_data: bool = True, wait: bool = False) -> AsyncGenerator[Node]:
+    """Run a node without agents for one command, in the realm of its arguments or its identity. See `linked`.
+
+    With `wait`, an unreachable broker is reported on standard error and tried again without a limit.
+    """
+    configure_logs("error")
+    node = await _started_node(arguments, wait=wait)
     try:
         if stored_data and _uses_default_broker(arguments.url, arguments.identity):
             link = CommandConnection(node.transport, own_name(), arguments.realm)

@@ -29,8 +29,9 @@ every 2 s and the broker every 5 s, and less often beyond 1,000 agents or durabl
 
 * Without identities, it does not notice a dead server that holds no replica of the realm's streams.
 * It does not report a server that has returned with an empty disk, unless nodes fail because of it.
-* It learns from the history which nodes should run. If a full history has dropped a node's entry, which is repeated
-  every six hours, a newly started dashboard does not report that the node has vanished.
+* It learns from the history which nodes should run. A node repeats its entry every six hours, and the history keeps it
+  for a day. A dashboard that starts later does not report that the node has vanished. If a full history has dropped
+  entries sooner, the page says that it cannot tell whether a node is missing.
 * A node that stops while the broker is unreachable cannot record its stop, and is reported as vanished.
 
 The history combines failures of one type in one behavior, tool or model into at most one entry per second, which has

@@ -39,7 +39,7 @@ VARIABLES = {
     "AGENTBUS_HOME": (
         "`$XDG_STATE_HOME/agentbus`, or `~/.local/state/agentbus`",
         "The folder for the data of embedded servers and of machine files, for the identities of joined nodes, "
-        "and for the passwords of hubs and sites.",
+        "for the passwords of hubs and sites, and for the lock files by which a node finds its killed predecessor.",
     ),
     "AGENTBUS_CONTENT": (
         "`content` in the folder of `AGENTBUS_HOME`",

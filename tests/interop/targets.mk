@@ -81,7 +81,7 @@ bench-database-outage: $(DATABASES)/.ready  ## durable handlers while PostgreSQL
 	$(WITH_DATABASES) -m bench.database_outage $(ARGS)
 
 browser: $(BROWSER_TOOLS)/.ready chromium  ## the dashboard in Chromium, checked by axe-core
-	PYTHONPATH=$(CURDIR)/$(BROWSER_TOOLS) $(BIN)/python -m pytest tests/interop/check_dashboard.py $(ARGS)
+	PYTHONPATH=$(CURDIR)/$(BROWSER_TOOLS) $(BIN)/python -m pytest $(wildcard tests/interop/check_dashboard*.py) $(ARGS)
 
 gateways: $(GATEWAY_SUITES)/.ready  ## the gateway with nginx, an OIDC provider, Vercel's AI SDK, MCP's conformance suite and schemathesis
 	$(BIN)/python -m pytest tests/interop/check_gateways.py $(ARGS)

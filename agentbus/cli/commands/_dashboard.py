@@ -1,7 +1,7 @@
 """Serve a web page that shows a realm's problems, broker, nodes, conversations and history, and metrics for Prometheus.
 
 Open the link that the command prints. docs/guides/dashboard.md describes the controls and the access token. The command
-needs the extra `web`.
+needs the extra `web`. If the broker is not running yet, the command waits for it.
 
 With identities, the role 'operator' can access all data and controls. The role 'observer' sees only nodes, agents,
 faults and the failures that occur during polling. The role 'approver' only sees and answers the calls that wait for
@@ -12,7 +12,7 @@ another site gets the status 421 or 403. A proxy may forward requests with or wi
 
 The view 'Jobs' covers the last 200 jobs of each type, and a job that has moved counts for the agent that did it. The
 view fetches the buyers' decisions from their memory, and only while it is open. If a buyer stops before then, the view
-shows the buyer's awards, but not its failed jobs.
+shows the winners' records instead. These lack the jobs that never started, and count a wait from the winner's bid.
 
 A notification has the fields text, realm, status ('firing' or 'resolved'), kind, key, title, since, count, error,
 cause, explanation, remedy and link. The link contains no token. The effect of another problem is posted only if it
@@ -118,7 +118,7 @@ async def serve(arguments: Namespace) -> None:
     options = {name: getattr(arguments, name) for name in names}
     options |= _approval_options(arguments)
     async with (
-        a_node(arguments, stored_data=False) as node,
+        a_node(arguments, stored_data=False, wait=True) as node,
         Dashboard(node, public_url=arguments.public_url, **options) as dashboard,
     ):
         if arguments.json:

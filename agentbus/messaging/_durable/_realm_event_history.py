@@ -13,7 +13,9 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import json
+import re
 import socket
+import sys
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -23,7 +25,7 @@ from typing import Any, cast
 
 from ..._concurrency._tasks import cancel, cancel_and_wait, spawn
 from ..._support._storage_defaults import HISTORY_S, REPLICAS, default
-from ..._support._subjects import worker_name, worker_number
+from ..._support._subjects import node_of, worker_name, worker_number
 from ...errors import AgentBusError, StorageFailed, error_text
 from ...transports._domains import DomainTransport
 from ...transports._interface import Consumption, Inspecting, RestrictedTransport, Transport
@@ -32,6 +34,7 @@ from ...transports._unguessable_ids import unguessable_id
 from .._bus import Bus
 from .._sites._site_placement import locate, site_of
 from .._sites._site_streams import placed_history
+from ._node_slots import NodeSlot
 from ._restore_marks import restore_marks
 
 HISTORY_BYTES = 32 << 20
@@ -57,6 +60,7 @@ RETRY_S = 10.0
 MAX_NAMES = 50
 """The number of agents, and of durable names, that a ``started`` entry lists."""
 _PRIVATE = "_agentbus_private"
+_GENERATED_NAME = re.compile(r"node-\d+-[0-9a-f]{8}")
 
 
 def history_spec(realm: str, replicas: int = REPLICAS) -> StreamSpec:
@@ -234,6 +238,7 @@ class HistoryWriter:
         self._soon: asyncio.TimerHandle | None = None
         self._refresh: asyncio.TimerHandle | None = None
         self._context = contextvars.Context()
+        self._slot: NodeSlot | None = None
         self._sent = 0
         self._steady_turns = 0  # the entries of turns since the last pause or other entry
         self._added_at = 0.0
@@ -308,8 +313,25 @@ class HistoryWriter:
         if hosting == self._hosting:
             return
         self._hosting = hosting
+        if hosting:
+            self._take_slot()
+        else:
+            self._release_slot(stopped=self._bus.transport.connected)
         self.add("started" if hosting else "stopped", details=hosting and self._description())
         self._plan_refresh()
+
+    def _take_slot(self) -> None:
+        """Find the killed nodes that this node may replace. A node with a fixed name is recognized by its name."""
+        bus = self._bus
+        if self._closed or bus.transport.url.startswith("memory:") or not _GENERATED_NAME.fullmatch(node_of(bus.name)):
+            return
+        agents = sorted(set(self.agents) - {node_of(bus.name)})
+        self._slot = NodeSlot(bus.name, [socket.gethostname(), bus.subjects.realm, agents or sys.argv])
+
+    def _release_slot(self, *, stopped: bool) -> None:
+        if self._slot is not None:
+            self._slot.release(stopped=stopped)
+            self._slot = None
 
     def _plan_refresh(self, after_s: float = RUNNING_S) -> None:
         cancel(self._refresh)
@@ -331,6 +353,7 @@ class HistoryWriter:
             "host": socket.gethostname(),
             "site": site_of(self._bus.transport),
             "expiries": self.expiries(),
+            "killed": self._slot and self._slot.killed,
         }
         return {name: value for name, value in facts.items() if value}
 
@@ -387,6 +410,7 @@ class HistoryWriter:
                 await self._flush()
         finally:
             self._closed, self._hosting = True, False
+            self._release_slot(stopped=False)
             self._plan_refresh()
             cancel(self._soon, *(held.timer for held in self._repeats.values()))
             self._repeats.clear()

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from ..._inspection._problem_tracking import Problem
 from ._fleet import MIN_BACKLOG, TREND_S, Fleet, QueueTrend
-from ._history_index import QUIET_S, HistoryIndex, error_of
+from ._history_index import QUIET_S, FailureSeries, HistoryIndex, error_of
 
 RETRIES = 3
 """After this many failures, retried work is a problem before `TREND_S` has passed."""
@@ -45,6 +46,11 @@ def agent_problems(
         )
 
 
+def is_internal(behavior: str, description: str) -> bool:
+    """Return whether agentbus has added a behavior to an agent for its own use."""
+    return behavior in _SAVES or (behavior.startswith("_") and description.partition(" ")[2].startswith("agentbus."))
+
+
 def _given_up(fleet: Fleet, history: HistoryIndex) -> Iterator[Problem]:
     first: dict[tuple[str, str], str] = {}  # One error on several nodes is one cause.
     for (node, agent), entry in history.given_up.items():
@@ -76,31 +82,57 @@ def _failures(history: HistoryIndex, now_s: float) -> Iterator[Problem]:
     }
     for (recorded, agent, place), series in current.items():
         kind, latest = recorded, series.latest
-        given_up = f"given_up/{latest.node}/{agent}"
         if kind == "refusal" and latest.error_type == "NoResponders" and ("failure", agent, place) not in current:
             # A handler that keeps calling an absent agent is not refusing a request.
             lasting = series.count >= RETRIES and latest.at_s - series.since_s >= ABSENT_S > now_s - latest.at_s
             kind = "failure" if lasting else kind
-        causes = {
-            "failure": (given_up, models.get((agent, latest.error_type), "")),
-            "restart": (given_up, f"failure/{agent}/{latest.behavior}"),
-            "dropped": (f"backlog/mailbox/{agent}", f"restart/{agent}/"),
-        }
         saving = kind == "failure" and place in _SAVES
         # The last save of a singleton times out in each outage of the broker, and its successor loses nothing.
         if kind in _TITLES and series.count > 0 and not (saving and latest.error_type == "TimeoutError"):
             title = "{agent} cannot save its checkpoint" if saving else _TITLES[kind]
-            yield Problem(
-                key=f"{kind}/{agent}/{place}",
-                title=title.format(agent=agent[:200], place=place[:200]).replace(". fails", " fails"),
-                since_s=series.since_s,
-                count=series.count,
-                error=error_of(latest),
-                stack=latest.stack,
-                agent=agent,
-                view=("agent", {"name": agent}),
-                causes=causes.get(kind, ()),
-            )
+            title = title.format(agent=agent[:200], place=place[:200]).replace(". fails", " fails")
+            for suffix, part in _parts(kind, series, now_s):
+                given_up = f"given_up/{part.latest.node}/{agent}"
+                causes = {
+                    "failure": (given_up, models.get((agent, part.latest.error_type), "")),
+                    "restart": (given_up, f"failure/{agent}/{part.latest.behavior}"),
+                    "dropped": (f"backlog/mailbox/{agent}", f"restart/{agent}/"),
+                }
+                problem = Problem(
+                    key=f"{kind}/{agent}/{place}" + f"/{suffix}" * bool(suffix),
+                    title=title + f" with {suffix}" * bool(suffix),
+                    since_s=part.since_s,
+                    latest_s=part.latest.at_s,
+                    count=part.count,
+                    error=error_of(part.latest),
+                    stack=part.latest.stack,
+                    agent=agent,
+                    view=("agent", {"name": agent}),
+                    causes=causes.get(kind, ()),
+                )
+                yield _with_recovery(problem, series, history.retried_s)
+
+
+def _parts(kind: str, series: FailureSeries, now_s: float) -> Iterator[tuple[str, FailureSeries]]:
+    """Yield a series for each current exception type. The first type has no suffix, so its problem keeps its key."""
+    if not kind.endswith("failure") or series.latest.kind == "refusal":
+        yield "", series
+        return
+    for at, (error_type, part) in enumerate(series.causes.items()):
+        if now_s - part.latest.at_s <= QUIET_S:
+            yield (error_type or "another error") if at else "", part
+
+
+def _with_recovery(problem: Problem, series: FailureSeries, retried_s: float) -> Problem:
+    """Report that a fix has worked. Successes alone do not show that, because a handler may fail only now and then."""
+    count = series.successes
+    if not count or not (series.redeployed or retried_s > series.latest.at_s):
+        return problem
+    remedy = (
+        f"The handler has succeeded {count:,} time{'s' * (count != 1)} since its last failure. Retry any failed work "
+        f"that is left. This problem ends {QUIET_S / 60:.0f} minutes after the last failure."
+    )
+    return replace(problem, recovered=True, own_remedy=remedy)
 
 
 def _queues(

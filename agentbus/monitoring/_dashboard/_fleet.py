@@ -16,6 +16,8 @@ MAX_ABSENT = 1000
 """The number of agents that no longer answer, and whose charts are still stored."""
 GAP_S = 30.0
 """After a longer pause between two rounds, current rates and trends start again."""
+OBSERVED_S = 5.0
+"""The time at which a node fell silent is known if the node answered a round at most this long before."""
 MISSES = 2
 """A node has vanished when it has missed this many consecutive rounds."""
 TREND_S = 10.0
@@ -68,11 +70,21 @@ class QueueTrend:
 
 @dataclass(slots=True)
 class Silence:
-    """The consecutive rounds that a node has missed, and the agents of its last answer."""
+    """The consecutive rounds that a node has missed.
+
+    Attributes:
+        agents, answered_s: The agents and the time of the node's last answer, if it answered the round before.
+    """
 
     since_s: float
     agents: list[str]
+    answered_s: float = 0.0
     misses: int = 0
+
+    @property
+    def observed(self) -> bool:
+        """Whether the node fell silent at about `since_s`. Otherwise nobody was watching at the time."""
+        return self.since_s - self.answered_s <= OBSERVED_S
 
 
 class Fleet:
@@ -115,19 +127,28 @@ class Fleet:
             self._sample(services, self.at_s, now_s)
         if self.at_s is None or not 0 < now_s - self.at_s <= GAP_S:
             self.rates, self.cpu, self.queues = {}, {}, {}
-        previous, self.at_s, self.services = self.services, now_s, {service.id: service for service in services}
-        before = previous.values()
+        previous, previous_s = self.services, self.at_s or 0.0
+        self.at_s = now_s
+        self.services = {service.id: service for service in services}
         self._follow_queues(previous, now_s)
-        self.silent = {
-            node: self.silent.get(node) or Silence(now_s, [each.name for each in before if each.node == node[0]])
-            for node in set(expected) - self.nodes()
-        }
+
+        def new_silence(node: tuple[str, int]) -> Silence:
+            agents = [each.name for each in previous.values() if (each.node, each.epoch) == node]
+            return Silence(now_s, agents, previous_s if agents else 0.0)
+
+        self.silent = {node: self.silent.get(node) or new_silence(node) for node in set(expected) - self.nodes()}
         for silence in self.silent.values():
             silence.misses += 1
 
     def nodes(self) -> set[tuple[str, int]]:
         """Return the name and epoch of each node that answered."""
         return {(service.node, service.epoch) for service in self.services.values()}
+
+    def rate(self, services: Iterable[Service]) -> float | None:
+        """Return the messages a second of these agents, or None until two rounds have measured one of them."""
+        rates = [self.rates.get(service.id) for service in services]
+        known = [rate for rate in rates if rate is not None]
+        return sum(known) if known or not rates else None
 
     def vanished(self, node: str, epoch: int) -> Silence | None:
         silence = self.silent.get((node, epoch))

@@ -5,12 +5,15 @@ The stream is the dashboard's only storage. After a restart, reading it again re
 
 from __future__ import annotations
 
+import json
 import math
+import re
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, cast
 
+from ..._inspection._discovery import Service
 from ..._lowlevel.telemetry import HistoryEntry, NodeProblem
 from ..._support._storage_defaults import HISTORY_S
 
@@ -21,9 +24,13 @@ RECENT = 2000
 MAX_KEYS = 2000
 """The number of series, of agents that were given up, and of conversations."""
 MAX_NODES = 20_000
+MAX_CAUSES = 10
+"""The number of exception types that a series tells apart. Further types count toward the last one."""
 FAILURES = ("failure", "refusal", "restart", "given_up", "tool_failure", "model_failure")
 REPORTS = ("calls", "stuck", "blocked")
 """The kinds of entries with the details of a problem that a node reports in its discovery replies."""
+_ESCAPED_JOINER = re.compile(r"(?<=[^\x00-\x7f])\\u(200[cd])(?=[^\x00-\x7f])")
+_WITHOUT_JOINERS = dict.fromkeys((0x200C, 0x200D))
 
 
 def put_newest[K, V](mapping: dict[K, V], key: K, value: V, limit: int) -> None:
@@ -35,7 +42,12 @@ def put_newest[K, V](mapping: dict[K, V], key: K, value: V, limit: int) -> None:
 
 
 def error_of(entry: HistoryEntry) -> str:
-    return ": ".join(filter(None, (entry.error_type[:200], entry.text)))
+    return ": ".join(filter(None, (entry.error_type[:200], with_joiners(entry.text))))
+
+
+def with_joiners(text: str) -> str:
+    """Restore the joiners in words and emoji that `repr` has escaped, as it does in the text of a `KeyError`."""
+    return _ESCAPED_JOINER.sub(lambda found: chr(int(found[1], 16)), text)
 
 
 def detail_text(entry: HistoryEntry, name: str) -> str:
@@ -55,19 +67,55 @@ def detail_counts(entry: HistoryEntry, name: str) -> dict[str, int]:
 
 
 def matches(entry: HistoryEntry, words: list[str]) -> bool:
-    """Return whether the entry contains all these lower-case words."""
+    """Return whether the entry contains all these lower-case words. People often type a word without joiners."""
     fields = (entry.kind.replace("_", " "), entry.node, f"{entry.agent}.{entry.behavior}", entry.name, error_of(entry))
-    text = " ".join((*fields, entry.stack, *map(str, entry.details.values()))).lower()
-    return all(word in text for word in words)
+    text = " ".join((*fields, entry.stack, *map(_searchable, entry.details.values()))).lower()
+    text = text if text.isascii() else text.translate(_WITHOUT_JOINERS)
+    return all(word.translate(_WITHOUT_JOINERS) in text for word in words)
+
+
+def _searchable(detail: object) -> str:
+    """Unlike `str`, this does not escape the joiners in the strings of a list or a mapping."""
+    return detail if isinstance(detail, str) else json.dumps(detail, ensure_ascii=False)
 
 
 @dataclass(slots=True)
 class FailureSeries:
-    """Failures of one kind in one place, without a pause of `QUIET_S`."""
+    """Failures of one kind in one place, without a pause of `QUIET_S`.
+
+    Attributes:
+        causes: The part of the series that each exception type has caused, in the order of their first failures.
+        handled: For each copy of the agent, the behavior's count of successes after the latest failure, and now.
+        redeployed: Whether a copy that started after the latest failure has had a success.
+    """
 
     since_s: float
     count: int
     latest: HistoryEntry
+    causes: dict[str, FailureSeries] = field(default_factory=dict[str, "FailureSeries"])
+    handled: dict[str, tuple[int, int]] = field(default_factory=dict[str, tuple[int, int]])
+    redeployed: bool = False
+
+    @property
+    def successes(self) -> int:
+        """The number of messages that were certainly handled after the latest failure."""
+        return sum(now - first for first, now in self.handled.values())
+
+    def extended(self, entry: HistoryEntry) -> FailureSeries:
+        """Return the series with one more entry. After a long pause, that is a new series."""
+        if entry.at_s - self.latest.at_s > QUIET_S:
+            return FailureSeries(entry.at_s, entry.count, entry)
+        return FailureSeries(self.since_s, self.count + entry.count, entry, self.causes)
+
+    def observe(self, copy: Service, asked_s: float) -> None:
+        """Note the successes in a copy's reply to a round that began at `asked_s`."""
+        counters = copy.counters.get(self.latest.behavior)
+        if counters is None or asked_s <= self.latest.at_s:
+            return
+        is_new = copy.started is not None and copy.started.timestamp() > self.latest.at_s
+        first, _ = self.handled.get(copy.id, (0 if is_new else counters.handled, 0))
+        put_newest(self.handled, copy.id, (first, counters.handled), MAX_KEYS)
+        self.redeployed |= is_new and counters.handled > 0
 
 
 @dataclass(slots=True)
@@ -99,7 +147,11 @@ def reported_expiries(value: object) -> Iterator[ReportedExpiry]:
 
 def started_agents(entry: HistoryEntry) -> list[str]:
     """Return the agents with which a node has started. A stored entry may lack them."""
-    value = entry.details.get("agents")
+    return _detail_names(entry, "agents")
+
+
+def _detail_names(entry: HistoryEntry, name: str) -> list[str]:
+    value = entry.details.get(name)
     return (
         [each[:200] for each in cast("list[object]", value) if isinstance(each, str)] if isinstance(value, list) else []
     )
@@ -138,7 +190,10 @@ class HistoryIndex:
 
     Attributes:
         sequence: The sequence number of the newest entry.
-        running: The ``started`` entry of each node that has not stopped, by name.
+        running: The latest ``started`` or ``running`` entry of each node that should run, by name. A node leaves this
+            table only if it stops, is replaced, or is dismissed.
+        retired: When each node was replaced under another name, or was dismissed.
+        retried_s: When an operator last retried failed work on the page.
         series: By kind, agent, and behavior, tool or model. The kind ``crash`` has a node instead of an agent.
         given_up: By node and agent.
         conversations: By agent and session.
@@ -152,6 +207,8 @@ class HistoryIndex:
         self.sequence = 0
         self.recent: deque[HistoryEntry] = deque(maxlen=RECENT)
         self.running: dict[str, HistoryEntry] = {}
+        self.retired: dict[str, float] = {}
+        self.retried_s = 0.0
         self.series: dict[tuple[str, str, str], FailureSeries] = {}
         self.given_up: dict[tuple[str, str], HistoryEntry] = {}
         self.conversations: dict[tuple[str, str], TurnTotals] = {}
@@ -160,6 +217,7 @@ class HistoryIndex:
         self.losses: dict[str, Losses] = {}
         self.dismissed: dict[str, float] = {}
         self._reports: dict[tuple[str, ...], HistoryEntry] = {}
+        self._first_names: dict[str, str] = {}  # see `first_name`
         self._hours: dict[int, TurnTotals] = {}
         self._restored_ends: list[int] = []
         self._site = ""
@@ -197,6 +255,8 @@ class HistoryIndex:
                 self._turn(entry)
             case "action" if detail_text(entry, "action") == "dismiss":
                 self.dismiss(detail_text(entry, "problem"), entry.at_s)
+            case "action" if detail_text(entry, "action").startswith("retry"):
+                self.retried_s = entry.at_s
             case "lost":
                 self._count_loss(entry.name[:200], entry.node, entry.count, entry.at_s)
             case kind if kind in REPORTS:
@@ -215,12 +275,28 @@ class HistoryIndex:
     def count(self, entry: HistoryEntry) -> None:
         """Add a failure to its series."""
         key = (entry.kind, entry.agent, "" if entry.kind == "restart" else entry.name or entry.behavior)
-        series = self.series.get(key)
-        if series is None or entry.at_s - series.latest.at_s > QUIET_S:
-            series = FailureSeries(entry.at_s, 0, entry)
-        series.count += entry.count
-        series.latest = entry
+        series = self.series.get(key, FailureSeries(entry.at_s, 0, entry)).extended(entry)
+        causes, cause = series.causes, entry.error_type[:200]
+        if cause not in causes and len(causes) >= MAX_CAUSES:
+            cause = next(reversed(causes))
+        causes[cause] = causes.get(cause, FailureSeries(entry.at_s, 0, entry)).extended(entry)
         put_newest(self.series, key, series, MAX_KEYS)
+
+    def count_successes(self, services: Iterable[Service], asked_s: float) -> None:
+        """Add the replies of a round to the series of failing behaviors."""
+        failing: dict[str, list[FailureSeries]] = {}
+        for (kind, agent, _), series in self.series.items():
+            if kind == "failure":
+                failing.setdefault(agent, []).append(series)
+        for service in services:
+            for series in failing.get(service.name, ()):
+                series.observe(service, asked_s)
+
+    def first_name(self, node: str, now_s: float) -> str:
+        """Return the name under which a node's crashes are counted. A chain of recent successors shares one name."""
+        first = self._first_names.get(node, node)
+        crashes = self.series.get(("crash", first, ""))
+        return first if crashes is not None and now_s - crashes.latest.at_s <= QUIET_S else node
 
     def _count_loss(self, durable: str, reporter: str, count: int, at_s: float) -> None:
         """Add lost events."""
@@ -234,7 +310,7 @@ class HistoryIndex:
         """Forget the facts behind a problem. If the facts come from the broker, remember to hide the problem."""
         match problem.split("/"):
             case ["vanished", node]:
-                self.running.pop(node, None)
+                self._retire(node, at_s)
             case ["given_up", node, agent]:
                 self.given_up.pop((node, agent), None)
             case ["lost", durable]:
@@ -253,7 +329,6 @@ class HistoryIndex:
         while self.recent and self.recent[0].at_s < oldest_s:
             self.recent.popleft()
         self.series = {key: each for key, each in self.series.items() if now_s - each.latest.at_s <= QUIET_S}
-        self.running = {key: each for key, each in self.running.items() if each.at_s >= oldest_s}
         self.given_up = {key: each for key, each in self.given_up.items() if each.at_s >= oldest_s}
         self.losses = {key: each for key, each in self.losses.items() if each.latest_s >= oldest_s}
         self.dismissed = {key: at_s for key, at_s in self.dismissed.items() if at_s >= oldest_s}
@@ -265,6 +340,9 @@ class HistoryIndex:
             return
         if before is not None and before.epoch < entry.epoch:
             self.count(replace(before, kind="crash", agent=entry.node, at_s=entry.at_s))
+        elif before is None:
+            self._replace_killed_node(entry)
+        self.retired.pop(entry.node, None)
         put_newest(self.running, entry.node, entry, MAX_NODES)
         for agent in started_agents(entry):
             put_newest(self.hosts, agent, entry, MAX_NODES)
@@ -274,6 +352,20 @@ class HistoryIndex:
         for key, failure in list(self.given_up.items()):
             if failure.node == entry.node and failure.epoch < entry.epoch:
                 del self.given_up[key]
+
+    def _replace_killed_node(self, entry: HistoryEntry) -> None:
+        """A new node replaces one of the nodes that it has found dead. A copy that ran beside them replaces none."""
+        killed = next((node for node in _detail_names(entry, "killed") if node in self.running), None)
+        if killed is None:
+            return
+        first = self.first_name(killed, entry.at_s)
+        self.count(replace(self.running[killed], kind="crash", agent=first, at_s=entry.at_s))
+        put_newest(self._first_names, entry.node, first, MAX_KEYS)
+        self._retire(killed, entry.at_s)
+
+    def _retire(self, node: str, at_s: float) -> None:
+        self.running.pop(node, None)
+        put_newest(self.retired, node, at_s, MAX_KEYS)
 
     def _stopped(self, entry: HistoryEntry) -> None:
         started, crashes = self.running.get(entry.node), self.series.get(("crash", entry.node, ""))

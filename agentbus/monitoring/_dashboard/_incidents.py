@@ -6,6 +6,7 @@ Every node publishes its own findings, so equal reports are merged into one step
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Container
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -60,9 +61,10 @@ class Incident:
 
 
 class Incidents:
-    """The incidents of all nodes, by name."""
+    """The incidents of all nodes, by name. The `retired` nodes will not return, so they have none."""
 
-    def __init__(self) -> None:
+    def __init__(self, retired: Container[str] = ()) -> None:
+        self._retired = retired
         self.nodes: dict[str, Incident] = {}
 
     def on_peer(self, event: PeerEvent, by: str, at_s: float) -> None:
@@ -111,6 +113,8 @@ class Incidents:
 
     def step(self, node: str, stage: Stage, text: str, by: str, at_s: float, epoch: int = 0) -> Incident | None:
         """Add a report. Return the node's incident if the report is new and concerns its current run."""
+        if node in self._retired:
+            return None
         incident, text = self.nodes.get(node) or Incident(), text[:200]
         for step in reversed(incident.steps):
             if step.stage == "injected":
@@ -133,7 +137,7 @@ class Incidents:
         epochs = dict(sorted(answering))
         for node, incident in list(self.nodes.items()):
             quiet_s, epoch = now_s - incident.steps[-1].at_s, epochs.get(node, 0)
-            if quiet_s > SHOWN_S and not (incident.open and epoch):
+            if node in self._retired or (quiet_s > SHOWN_S and not (incident.open and epoch)):
                 del self.nodes[node]
             elif incident.open and 0 < incident.epoch < epoch:
                 self.step(node, "healed", "runs again after a restart", "", now_s, epoch)

@@ -32,8 +32,8 @@ from ...transports._interface import Consumption, Headers, StoredMessage
 from ._fleet import MISSES, Fleet, counted_failures
 from ._history_index import QUIET_S, RECENT, HistoryIndex, put_newest
 from ._incidents import SHOWN_S, Incidents
-from ._node_problems import count_replaced_nodes
 from ._pending import PendingWork
+from ._roll_call import RollCall
 
 if TYPE_CHECKING:
     from ...security import Identity
@@ -79,6 +79,7 @@ class NetworkFacts:
         identity: The node's identity, or None in a realm without identities.
 
     Attributes:
+        roll_call: What the dashboard cannot know about the nodes that should run.
         errors: Why a source could not be read, by source.
         notices: Which sources are never read, and why.
         durable_behaviors: The agent and behavior of each durable name whose events are being retried.
@@ -87,9 +88,12 @@ class NetworkFacts:
 
     def __init__(self, node: Node, identity: Identity | None) -> None:
         self.node, self.realm = node, node.subjects.realm
+        self._loop, self._started_s = asyncio.get_running_loop(), time.time()
         self._identity, self._role = identity, identity.credentials.enrolled.role if identity else None
         self.link = CommandConnection(node.transport, f"{node.name}.dashboard-{secrets.token_hex(8)}", self.realm)
-        self.fleet, self.history, self.incidents = Fleet(), HistoryIndex(), Incidents()
+        self.fleet, self.history = Fleet(), HistoryIndex()
+        self.incidents = Incidents(self.history.retired)
+        self.roll_call = RollCall()
         self.pending = PendingWork(node, self.link)
         self.broker = BrokerObserver(self.link, self.realm, identity.credentials.realm if identity else None)
         self.after_poll: Callable[[], object] = lambda: None
@@ -97,7 +101,6 @@ class NetworkFacts:
         self.notices: list[str] = []
         self.durable_behaviors: dict[str, tuple[str, str]] = {}
         self.polled_s: float | None = None
-        self._loop, self._started_s = asyncio.get_running_loop(), time.time()
         self._watched = asyncio.Event()
         self._watched_until = self._judge_from = 0.0
         self._connections = node.connections
@@ -237,7 +240,8 @@ class NetworkFacts:
         if self.node.connections != self._connections:
             self._connections, self._judge_from = self.node.connections, self._loop.time() + RECONNECT_S
         expected = {(entry.node, entry.epoch) for entry in self.history.running.values()}
-        if not self._history_read:
+        recorded = set(self.history.running) if self._history_read else None
+        if recorded is None:
             expected.clear()
         elif self._loop.time() < self._judge_from:
             expected &= self.fleet.silent.keys()
@@ -264,7 +268,8 @@ class NetworkFacts:
                 self.history.count(HistoryEntry(kind="dropped", agent=service.name, count=count, at_s=asked_s))
         self.fleet.observe(services, expected, asked_s)
         self.fleet.observe_reports(read_problems(replies, self.realm), asked_s)
-        count_replaced_nodes(self.fleet, self.history)
+        self.roll_call.observe(recorded, services, self.history.running, asked_s)
+        self.history.count_successes(services, asked_s)
         self.incidents.review(self.fleet.nodes(), asked_s)
         self.history.expire(asked_s)
 
@@ -303,6 +308,7 @@ class NetworkFacts:
             reading.stop()
             raise
         self._reading = reading
+        self.roll_call.note_stream(state)
         if not self._replayed:
             self._replayed = True
             self.spawn(self._replay_healing(), "healing log")

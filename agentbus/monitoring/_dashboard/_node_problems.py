@@ -1,20 +1,19 @@
 """Find the nodes that have vanished, crash, or have a fault. This module does no I/O.
 
-A program that has no fixed node name gets a new name at each start. Crashes are therefore counted by program, and a
-program is named after the first agent that it hosts.
+The history shows which nodes should run. Such a node has vanished if it does not answer, and has crashed if a
+successor has started. A successor has the same name, or names the node as killed in its ``started`` entry. Crash loops
+are named after the program, and a program is named after the first agent that it hosts.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
-from dataclasses import replace
 
 from ..._inspection._problem_tracking import Problem
 from ..._lowlevel.telemetry import HistoryEntry
 from ..._support._storage_defaults import HUB
-from ..._support._subjects import node_of, worker_name, worker_number
-from ._fleet import GAP_S, Fleet
+from ..._support._subjects import node_of
+from ._fleet import Fleet
 from ._history_index import QUIET_S, HistoryIndex, detail_text, started_agents
 from ._incidents import Incidents
 
@@ -23,7 +22,6 @@ CRASH_LOOP = 3
 PATIENCE_S = 25.0
 """A node at a site, or one that has just crashed, is reported after this many seconds. A lost uplink or a crash loop is
 then found first."""
-_GENERATED = re.compile(r"node-\d+-[0-9a-f]+")
 NODES: tuple[str, dict[str, str]] = ("nodes", {})
 
 
@@ -43,13 +41,21 @@ def node_problems(fleet: Fleet, history: HistoryIndex, incidents: Incidents, now
             )
 
 
-def causes_of_absence(history: HistoryIndex, agent: str) -> tuple[str, ...]:
+def causes_of_absence(history: HistoryIndex, agent: str, now_s: float) -> tuple[str, ...]:
     """Return the keys of the problems that would explain why an agent does not run."""
     entry = history.hosts.get(agent)
     if entry is None:
         return ()
     keys = f"given_up/{entry.node}/{agent}", f"crash_loop/{_program(entry)}", f"vanished/{entry.node}"
-    return *keys, f"restart/{agent}/", f"crash/{entry.node}/", f"crash/{_lasting_name(entry)}/"
+    return *keys, f"restart/{agent}/", f"crash/{history.first_name(entry.node, now_s)}/"
+
+
+def lost_agents(fleet: Fleet, history: HistoryIndex, node: str) -> list[str]:
+    """Return the agents of a silent node's last answer, or else the agents with which it has started."""
+    if (entry := history.running.get(node)) is None:
+        return []
+    silence = fleet.silent.get((node, entry.epoch))
+    return silence.agents if silence and silence.agents else started_agents(entry)
 
 
 def _program(entry: HistoryEntry) -> str:
@@ -57,7 +63,7 @@ def _program(entry: HistoryEntry) -> str:
 
 
 def _crashes(fleet: Fleet, history: HistoryIndex, vanished: dict[str, HistoryEntry], now_s: float) -> Iterator[Problem]:
-    answering, down = fleet.nodes(), {*vanished, *map(_lasting_name, vanished.values())}
+    answering, down = fleet.nodes(), {history.first_name(node, now_s) for node in vanished}
     loops: dict[str, tuple[float, int, str]] = {}  # the start, the number of crashes and a host, by program
     for (kind, node, _), series in history.series.items():
         latest = series.latest
@@ -86,38 +92,16 @@ def _crashes(fleet: Fleet, history: HistoryIndex, vanished: dict[str, HistoryEnt
     for node, entry in vanished.items():
         if silence := fleet.vanished(node, entry.epoch):
             site, facts = detail_text(entry, "site"), {"Host": detail_text(entry, "host")}
-            crashed = any(("crash", name, "") in history.series for name in (node, _lasting_name(entry)))
+            crashed = ("crash", history.first_name(node, now_s), "") in history.series
             facts["Agents"] = ", ".join(started_agents(entry)[:10])
             yield Problem(
                 key=f"vanished/{node}",
                 title=f"Node {node} has vanished",
                 since_s=silence.since_s,
+                after_s=0.0 if silence.observed else max(silence.answered_s, entry.at_s),
                 count=silence.misses,
                 error="\n".join(f"{name}: {text}" for name, text in facts.items() if text),
-                view=NODES,
+                view=("history", {"q": node}),
                 own_for_s=PATIENCE_S if crashed or site not in ("", HUB) else 0.0,
                 causes=(f"uplink/{site}", f"expired/{node_of(node)}", f"crash_loop/{_program(entry)}"),
             )
-
-
-def count_replaced_nodes(fleet: Fleet, history: HistoryIndex) -> None:
-    """Count a vanished node with a generated name as crashed, if its program has started again on the same host."""
-    runs: dict[str, list[HistoryEntry]] = {}
-    for entry in history.running.values():
-        if _GENERATED.fullmatch(node_of(entry.node)) and detail_text(entry, "host"):
-            runs.setdefault(_lasting_name(entry), []).append(entry)
-    for name, entries in runs.items():
-        entries.sort(key=lambda entry: entry.epoch)
-        for at, entry in enumerate(entries):
-            if (silence := fleet.vanished(entry.node, entry.epoch)) is None:
-                continue
-            # A copy that started while this node still answered is not its successor.
-            after_s = silence.since_s - GAP_S if silence.agents else entry.at_s
-            if later := [each for each in entries[at + 1 :] if each.kind == "started" and each.at_s > after_s]:
-                del history.running[entry.node]
-                history.count(replace(entry, kind="crash", agent=name, at_s=later[0].at_s))
-
-
-def _lasting_name(entry: HistoryEntry) -> str:
-    """Return a name that all runs of a program on one host share."""
-    return worker_name(f"{_program(entry)}@{detail_text(entry, 'host')}", worker_number(entry.node))

@@ -13,7 +13,7 @@ from ..._inspection._problem_tracking import Problem, ProblemTracker
 from ..._lowlevel.telemetry import IDENTITY_EXPIRED, HistoryWriter
 from ._agent_problems import agent_problems
 from ._fleet import GAP_S
-from ._history_index import reported_expiries
+from ._history_index import reported_expiries, with_joiners
 from ._network import NetworkFacts
 from ._node_problems import causes_of_absence, node_problems
 from ._pending import BudgetUse, LetterSummary, PendingWork
@@ -38,7 +38,7 @@ class ProblemList:
         reports = [replace(each, for_s=each.for_s + known_s - at_s) for each, at_s in facts.fleet.reports.values()]
         services, history = facts.fleet.services.values(), facts.history
         found = collect(facts.broker, services, reports, known_s, self._own_symptoms(known_s), history.details)
-        symptoms = map(self._with_absence, found)
+        symptoms = map(self._with_absence, _with_further_causes(found))
         return self._tracker.update(symptoms, now_s, first_look=first_look, dismissed=history.dismissed)
 
     def _with_absence(self, problem: Problem) -> Problem:
@@ -48,7 +48,7 @@ class ProblemList:
             agent = agent or history.durables.get(problem.key.partition("/")[2], "")
         elif problem.kind != "calls" or self._facts.fleet.named(agent):
             return problem
-        return replace(problem, causes=(*problem.causes, *causes_of_absence(history, agent)))
+        return replace(problem, causes=(*problem.causes, *causes_of_absence(history, agent, time.time())))
 
     def _own_symptoms(self, now_s: float) -> Iterator[Problem]:
         """Yield the symptoms in the facts that only the dashboard tracks."""
@@ -94,6 +94,16 @@ class ProblemList:
             )
 
 
+def _with_further_causes(problems: list[Problem]) -> Iterator[Problem]:
+    """Let the failures of each exception type explain what the failures of their handler explain."""
+    by_handler: dict[str, list[str]] = {}
+    for each in problems:
+        if each.kind == "failure":
+            by_handler.setdefault("/".join(each.key.split("/")[:3]), []).append(each.key)
+    for each in problems:
+        yield replace(each, causes=tuple(key for cause in each.causes for key in by_handler.get(cause, (cause,))))
+
+
 def expiries(facts: NetworkFacts) -> list[ExpiryDate]:
     """Return the known expiry dates. What the broker shows now replaces what a node has reported earlier."""
     reports = [entry.details.get("expiries") for entry in facts.history.running.values()]
@@ -103,7 +113,7 @@ def expiries(facts: NetworkFacts) -> list[ExpiryDate]:
 
 
 def _letters(letters: list[LetterSummary]) -> Iterator[Problem]:
-    return letter_problems(LetterFailure(each.behavior, each.at_s, each.reason) for each in letters)
+    return letter_problems(LetterFailure(each.behavior, each.at_s, with_joiners(each.reason)) for each in letters)
 
 
 def _approvals(pending: PendingWork) -> Iterator[Problem]:

@@ -19,7 +19,7 @@ from starlette.routing import Route
 
 from ..._support._state_folders import state_home
 from ..._text._terminal_escaping import json_text
-from ..._web import WebServer, checked_public_url, web_app
+from ..._web import WebServer, checked_public_url, error_response, web_app
 from ...errors import AgentBusError
 from ...runtime._node import Node
 from ._access import PRIVATE, STATIC, TokenCheck, load_token
@@ -102,6 +102,7 @@ class Dashboard:
         secure = self._public_url.startswith("https:") if self._public_url else tls_cert is not None
         access = Middleware(TokenCheck, *tokens, base, secure)
         app = web_app(self._routes(base), host=host, public_url=public_url, max_body_bytes=1 << 16, middleware=[access])
+        app.add_exception_handler(404, partial(_not_found, _page("not-found.html", base)))
         self._server = WebServer(app, name="the dashboard", host=host, port=port, tls_cert=tls_cert, tls_key=tls_key)
         self._exit = AsyncExitStack()
 
@@ -127,7 +128,7 @@ class Dashboard:
         return self._server.url
 
     def _routes(self, base: str) -> list[Route]:
-        page = (STATIC / "index.html").read_text("utf-8").replace("{base}", html.escape(base))
+        page = _page("index.html", base)
         routes = [Route(f"/{name}", _fixed(page, "text/html")) for name in ("", *self.views.by_name)]
         routes += [
             Route(f"/static/{path.name}", _fixed(path.read_text("utf-8"), MEDIA_TYPES[path.suffix]))
@@ -171,6 +172,17 @@ class Dashboard:
             raise HTTPException(400, str(error)) from None
         except AgentBusError as error:
             raise HTTPException(409, str(error)) from None
+
+
+def _page(name: str, base: str) -> str:
+    return (STATIC / name).read_text("utf-8").replace("{base}", html.escape(base))
+
+
+async def _not_found(page: str, request: Request, error: Exception) -> Response:
+    """Answer a browser with a page, and a program with JSON."""
+    if "text/html" not in request.headers.get("accept", ""):
+        return error_response(404, error.detail if isinstance(error, HTTPException) else str(error), PRIVATE)
+    return Response(page, 404, PRIVATE | {"Content-Security-Policy": POLICY}, "text/html")
 
 
 def _json(body: object) -> Response:

@@ -13,7 +13,7 @@ from agentbus.monitoring._dashboard._agent_problems import agent_problems
 from agentbus.monitoring._dashboard._fleet import Fleet
 from agentbus.monitoring._dashboard._history_index import HistoryIndex
 from agentbus.monitoring._dashboard._incidents import Incidents
-from agentbus.monitoring._dashboard._node_problems import count_replaced_nodes, node_problems
+from agentbus.monitoring._dashboard._node_problems import node_problems
 from agentbus.observability._counters import Backlog, Outage
 from agentbus.transports.nats._statistics import FailedWrites
 from docs._reference.problems import ALERTS, alert_rules
@@ -83,14 +83,11 @@ GENERATED = ["node-11-a1", "node-12-b2", "node-13-c3"]
 def after_starts(names, now_s, running=()):
     fleet, history = Fleet(), HistoryIndex()
     for epoch, name in enumerate(names, 1):
-        history.add(
-            HistoryEntry(
-                kind="started", node=name, epoch=epoch, at_s=10.0 * epoch, details={"agents": ["a"], "host": "h"}
-            )
-        )
+        killed = names[epoch - 2 : epoch - 1] if name in GENERATED[1:] else []
+        details = {"agents": ["a"], "host": "h", "killed": killed}
+        history.add(HistoryEntry(kind="started", node=name, epoch=epoch, at_s=10.0 * epoch, details=details))
     for at_s in (now_s - 2, now_s):
         fleet.observe(running, [(entry.node, entry.epoch) for entry in history.running.values()], at_s)
-    count_replaced_nodes(fleet, history)
     return causes(node_problems(fleet, history, Incidents(), now_s), now_s + 30)
 
 
@@ -110,7 +107,7 @@ def test_crash_loop_is_one_cause_under_a_fixed_or_a_changing_node_name(names, ro
 
 def test_crash_loop_leaves_no_vanished_nodes_when_the_agent_runs_again():
     running = [Service(id="1", name="a", node=GENERATED[-1], epoch=3)]
-    assert [after_starts(GENERATED, now_s, running) for now_s in (50, 400)] == [{"crash/a@h/": ""}, {}]
+    assert [after_starts(GENERATED, now_s, running) for now_s in (50, 400)] == [{"crash/node-11-a1/": ""}, {}]
 
 
 def test_effects_of_a_cause_that_has_ended_are_reported_only_if_they_continue():

@@ -1,11 +1,17 @@
 // Builds and updates elements. Strings always become text nodes, so names and tracebacks are never parsed as markup.
 
 const SVG_TAGS = new Set(["svg", "path", "circle", "line", "rect", "text", "title"]);
-const INVISIBLE = /(?![\n\t])[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu;
+const INVISIBLE = /[[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]--[\n\t]]/v;
+// Joiners are part of the spelling of emoji, and of words in scripts such as Arabic and Devanagari. Anywhere else, they
+// could make two different names look the same.
+const JOINING_LETTER = /[[\p{L}\p{M}]--[\p{scx=Latin}\p{scx=Greek}\p{scx=Cyrillic}\p{scx=Han}\p{scx=Common}\p{scx=Inherited}]]/v;
+const SPELLING = `(?=\\p{Extended_Pictographic})\\p{RGI_Emoji}|(?<=${JOINING_LETTER.source})[\\u200c\\u200d]`;
+const SPELLING_OR_INVISIBLE = new RegExp(`(${SPELLING})|${INVISIBLE.source}`, "gv");
 
 /** Replace control characters and invisible characters with their escape sequences. */
 export function visible(text) {
-  return String(text).replace(INVISIBLE, (found) => {
+  return String(text).replace(SPELLING_OR_INVISIBLE, (found, spelling) => {
+    if (spelling) return found;
     const code = found.codePointAt(0);
     return code < 256 ? `\\x${code.toString(16).padStart(2, "0")}` : `\\u${code.toString(16).padStart(4, "0")}`;
   });

@@ -3,10 +3,15 @@
 import { h } from "./dom.js";
 import { ago, badge, control, empty, failure, heading, link, plural, time } from "./parts.js";
 
-const tone = (problem) => (problem.severe ? "bad" : "warn");
+const tone = (problem) => (problem.recovered ? "good" : problem.severe ? "bad" : "warn");
+
+function dates({ since_s, after_s, latest_s }) {
+  if (after_s) return ["Between ", time(after_s), " and ", time(since_s), ", while the dashboard was not polling"];
+  return ["Since ", time(since_s), ` (${ago(since_s)})`, latest_s > 0 && [" · last at ", time(latest_s), ` (${ago(latest_s)})`]];
+}
 
 export function problems({ problems, wanted, total, nodes, agents, rate, complete, unread }, parameters, controls) {
-  const summary = `${plural(agents, "agent")} on ${plural(nodes, "node")}, ${plural(rate, "message")} a second`;
+  const summary = `${plural(agents, "agent")} on ${plural(nodes, "node")}${rate == null ? "" : `, ${plural(rate, "message")} a second`}`;
   const dismiss = (problem) =>
     problem.dismissible &&
     controls.includes("dismiss") &&
@@ -21,10 +26,10 @@ export function problems({ problems, wanted, total, nodes, agents, rate, complet
     h(
       `li.card.problem.${tone(problem)}${problem.key === wanted ? ".wanted" : ""}${problem.key === "broker/" ? ".current" : ""}`,
       { "data-key": problem.key },
-      h("div.row", badge(problem.kind, tone(problem)), h("h2", link(problem.title, ...problem.view)), dismiss(problem)),
-      h("p.muted", "Since ", time(problem.since_s), ` (${ago(problem.since_s)})`, problem.amount && [" · ", h("strong", problem.amount)]),
+      h("div.row", badge(problem.recovered ? "Works again" : problem.kind, tone(problem)), h("h2", link(problem.title, ...problem.view)), dismiss(problem)),
+      h("p.muted", dates(problem), problem.amount && [" · ", h("strong", problem.amount)]),
       failure(problem.error, problem.stack),
-      h("p.advice", problem.explanation, " ", h("strong", problem.remedy)),
+      h("p.advice", !problem.recovered && `${problem.explanation} `, h("strong", problem.remedy)),
       problem.effects.length > 0 &&
         h("ul.effects", { "aria-label": "Effects" }, problem.effects.map(effect), problem.more > 0 && h("li.muted", plural(problem.more, "more effect"))),
     );

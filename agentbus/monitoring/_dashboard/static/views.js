@@ -41,7 +41,7 @@ function nodes({ nodes }) {
       `li.card.tile.${TONES[node.state] ?? "plain"}`,
       { "data-key": node.key },
       h("div.row", h("h2", node.name), state(node.state)),
-      node.started_s && h("p.muted.small", `up ${duration(clock.now - node.started_s)} · ${plural(node.rate, "message")}/s`),
+      node.started_s && h("p.muted.small", `up ${duration(clock.now - node.started_s)}`, node.rate != null && ` · ${plural(node.rate, "message")}/s`),
       node.process && processFacts(node.process),
       node.silent && h("p.muted.small", "does not answer"),
       node.agents.length > 0 && h("ul.chips", node.agents.map(chip)),
