@@ -52,7 +52,7 @@ class Accounts(Entity):
 
     @on(Order, key="id")
     async def place(self, order: Order, ctx: EntityContext[Order]) -> None:
-        ctx.state.number = order.number
+        ctx.state.id = order.id
         Accounts.handled += 1
 
 
@@ -130,7 +130,7 @@ async def fill_turns(node: Node, count: int) -> None:
 
 
 async def fill_keys(node: Node, count: int) -> None:
-    await for_each(count, lambda number: node.publish(Order(id=f"key-{number}", number=number), durable=True))
+    await for_each(count, lambda number: node.publish(Order(id=f"key-{number}"), durable=True))
     while Accounts.handled < count:  # noqa: ASYNC110
         await asyncio.sleep(0.1)
 

@@ -12,6 +12,7 @@ from ..messaging._encoding._idempotency import chosen_request_id
 from ..messaging._sites._site_placement import site_of
 from ..runtime._node import Node
 from ..storage._key_value_bucket import Bucket, attach_bucket
+from ..storage._store_interface import Entry
 from ..storage._timelines._messages import log_name
 from ..storage.turns._addresses import TurnAddress, receipts_key, turn_digest, turn_topic
 from ..storage.turns._codec import (
@@ -65,7 +66,7 @@ class TurnFinder:
         digest = chosen_request_id(name)
         failed = await self.failed()
         found = await self._with_id(self._agent, name)
-        found += await self._with_receipt(f"{receipts_key(self._agent, digest, '*')}.*", digest)
+        found += await self._with_chosen_receipt(digest)
         found += [each for each in failed if each.id == name]
         if not found:
             found += await self._with_plain_receipt(digest)
@@ -77,11 +78,18 @@ class TurnFinder:
 
     async def _with_plain_receipt(self, request_id: bytes) -> list[TurnSummary]:
         """Search the receipts whose keys do not show the id. Up to version 0.5.0, all receipts had such keys."""
-        return await self._with_receipt(f"{self._agent}.receipts.*", request_id)
+        pattern = f"{self._agent}.receipts.*"
+        entries = await self.bucket.entries(pattern) if await self._keys(pattern) else ()
+        return await self._with_receipts(entries, request_id)
 
-    async def _with_receipt(self, pattern: str, request_id: bytes) -> list[TurnSummary]:
+    async def _with_chosen_receipt(self, request_id: bytes) -> list[TurnSummary]:
+        keys = await self._keys(f"{receipts_key(self._agent, request_id, '*')}.*")
+        entries = await asyncio.gather(*map(self.bucket.get, keys))
+        return await self._with_receipts(filter(None, entries), request_id)
+
+    async def _with_receipts(self, entries: Iterable[Entry], request_id: bytes) -> list[TurnSummary]:
         found: list[TurnSummary] = []
-        for entry in await self.bucket.entries(pattern) if await self._keys(pattern) else ():
+        for entry in entries:
             if (receipt := TurnReceipt.FromString(entry.value)).request_id == request_id:
                 found += await self._with_id(entry.key.partition(".")[0], receipt.turn)
         return found

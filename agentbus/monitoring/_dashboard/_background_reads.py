@@ -42,10 +42,10 @@ class BackgroundReads[T]:
             self._facts.spawn(self._run(state, read), "Timelines")
         return state
 
-    async def latest(self, key: object, read: Callable[[], Awaitable[T]]) -> T | None:
-        """Start a read, wait up to `WAIT_S`, and return the last result, if any. Raises the last read's error."""
+    async def latest(self, key: object, read: Callable[[], Awaitable[T]], wait_s: float = WAIT_S) -> T | None:
+        """Start a read, wait briefly, and return the last result, if any. Raises the last read's error."""
         state = self.start(key, read)
-        await wait_for_event(state.ended, WAIT_S)
+        await wait_for_event(state.ended, wait_s)
         if state.error is not None:
             raise state.error.with_traceback(None)
         return state.result

@@ -255,7 +255,7 @@ class PageViews:
         shown = await self._timelines.turn(query)
         wanted = shown["timeline"]["id"] if shown["timeline"] else query.get("id", "")[:1000]
         if shown["timeline"] or shown["matches"]:
-            calls = await self._calls.latest(wanted, partial(self._calls_of, wanted))
+            calls = await self._calls.latest(wanted, partial(self._calls_of, wanted), wait_s=0.01)
         else:
             calls = await self._calls_of(wanted)
         return shown | (calls or {"turns": [], "running": [], "tree": [], "steps": None})
