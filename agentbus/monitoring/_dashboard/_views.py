@@ -14,6 +14,7 @@ from ..._inspection._discovery import BehaviorTotals, Service
 from ..._inspection._problem_tracking import Problem
 from ..._inspection._queries import find_chain
 from ..._lowlevel.telemetry import HistoryEntry
+from ._agent_problems import is_internal
 from ._background_reads import BackgroundReads
 from ._blocked_keys import name_blocked_keys
 from ._broker_view import broker_view
@@ -31,6 +32,7 @@ from ._history_index import (
 )
 from ._jobs_view import JobsView
 from ._network import ANSWER_S, NetworkFacts
+from ._node_problems import lost_agents
 from ._problems import ProblemList
 from ._samples import HOUR_S
 from ._timeline_views import TimelineViews
@@ -121,13 +123,14 @@ class PageViews:
             card |= {"effects": [_card(each) for each in card["effects"][:CHIPS]], "more": len(card["effects"][CHIPS:])}
             await _lead_to_work(facts, card)
         unread = [source for source in ("Agents", "Broker", "History") if not facts.may_read(source)]
+        unread = unread or facts.roll_call.unseen(facts.history.running)
         return {
             "problems": shown,
             "wanted": wanted,
             "total": len(cards),
             "nodes": len(fleet.nodes()),
             "agents": len(fleet.services),
-            "rate": sum(fleet.rates.values()),
+            "rate": fleet.rate(fleet.services.values()),
             "unread": [*unread, *facts.errors],
             "complete": facts.settled and not facts.errors and not unread,
         }
@@ -151,7 +154,7 @@ class PageViews:
                 for where, agent in self._facts.history.given_up
                 if where == node and f"given_up/{node}/{agent}" in keys
             ]
-            lost = (name for (where, _), silence in fleet.silent.items() if where == node for name in silence.agents)
+            lost = lost_agents(fleet, self._facts.history, node)
             agents += [] if services else [{"name": name, "state": "lost", "problem": False} for name in lost]
             agents.sort(key=lambda agent: not agent["problem"] and agent["state"] in ("running", "standby"))
             state = incident.stage if incident else "running" if services else "silent"
@@ -164,7 +167,7 @@ class PageViews:
                     **tile,
                     "silent": not services and node in self._facts.history.running,
                     "started_s": _started_s(services[0]) if services else None,
-                    "rate": sum(fleet.rates.get(service.id, 0.0) for service in services),
+                    "rate": fleet.rate(services),
                     "process": self._process(services[0]) if services else None,
                     "steps": [{"at_s": s.at_s, "stage": s.stage, "text": s.text, "by": len(s.by)} for s in steps],
                 }
@@ -214,7 +217,9 @@ class PageViews:
                 {"node": each.node, "state": each.state, "restarts": each.restarts, "started_s": _started_s(each)}
                 for each in services[:PAGE]
             ],
-            "behaviors": behaviors,
+            "behaviors": [
+                row for row in behaviors if row["failed"] or not is_internal(row["name"], row["description"])
+            ],
             "queues": queues,
             "limits": _summed(service.limits for service in services),
             "tools": _summed(service.tools for service in services),
@@ -336,6 +341,7 @@ def _card(problem: Problem) -> Json:
     return {
         **{name: getattr(problem, name) for name in ("key", "title", "since_s", "count", "amount", "error", "stack")},
         **{name: getattr(definition, name) for name in ("explanation", "severe", "dismissible")},
+        **{name: getattr(problem, name) for name in ("after_s", "latest_s", "recovered")},
         "kind": definition.label,
         "view": problem.view,
         "remedy": problem.remedy,

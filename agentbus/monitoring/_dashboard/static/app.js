@@ -3,6 +3,7 @@
 
 import { h, update, visible } from "./dom.js";
 import { address, block, clock, duration, heading } from "./parts.js";
+import { forgetScroll, restoreScroll } from "./scroll.js";
 import { VIEWS } from "./views.js";
 
 const REFRESH_MS = 1000;
@@ -64,10 +65,8 @@ function show(content, moved) {
   update(main, content);
   const count = status?.counts.problems;
   document.title = `${count ? `(${count}) ` : ""}${main.querySelector("h1").textContent.slice(0, 80)} · agentbus`;
-  if (moved && shownAddress) {
-    main.focus({ preventScroll: true });
-    scrollTo(0, 0);
-  }
+  if (moved && shownAddress) main.focus({ preventScroll: true });
+  if (moved) restoreScroll();
   if (moved) main.querySelector(".wanted")?.scrollIntoView({ block: "center" });
   shownAddress = location.href;
 }
@@ -96,6 +95,7 @@ function showAge() {
 }
 
 function go(target) {
+  forgetScroll(target);
   history.pushState(null, "", target);
   refresh();
 }
