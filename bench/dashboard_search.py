@@ -42,8 +42,8 @@ TARGET_S = 1.0
 
 
 class Order(Message, package="bench_search"):
-    id: str
-    number: int
+    id: str = ""
+    number: int = 0
 
 
 class Accounts(Entity):

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 
 from ..._inspection._dead_letters import Payload, payload_text
+from ...errors import AgentBusError
 from ...storage.turns._summaries import TurnSummary
 from ._history_index import put_newest
 from ._lists import Json, Query, letter_row, one_page, turn_contains, turn_place, turn_row
@@ -41,16 +43,19 @@ class FailedWorkViews:
 
     async def groups(self, query: Query) -> Json:
         """Return the groups with one cause each. With a search or a group, also return a page of their members."""
-        await self._turns.refresh()
+        is_complete = False
+        with suppress(AgentBusError):  # The letters are in another stream, which may still be available.
+            await self._turns.refresh()
+            is_complete = self._turns.is_complete or not self._turns.may_read
         pending = self._facts.pending
-        selection = {name: query.get(name, "") for name in ("q", "group")}
-        letters = pending.select(**selection)
-        turns = select_turns(self._turns.failed.values(), **selection)
+        wanted, opened = query.get("q", ""), query.get("group", "")
+        letters = pending.select(q=wanted, group=opened)
+        turns = select_turns(self._turns.failed.values(), q=wanted, group=opened)
         turn_groups: dict[str, list[TurnSummary]] = {}
         for turn in turns:
             turn_groups.setdefault(_group_of(turn), []).append(turn)
         groups = [*map(_letter_group, pending.groups(letters).values()), *map(_turn_group, turn_groups.values())]
-        members: list[LetterSummary | TurnSummary] = [*letters, *turns] if any(selection.values()) else []
+        members: list[LetterSummary | TurnSummary] = [*letters, *turns] if wanted or opened else []
         members.sort(key=lambda each: each.changed_s if isinstance(each, TurnSummary) else each.at_s)
         return {
             "count": len(letters),
@@ -58,7 +63,7 @@ class FailedWorkViews:
             "turn_count": len(turns),
             "groups": sorted(groups, key=lambda group: -group["count"])[:GROUPS],
             "more": len(groups[GROUPS:]),
-            "complete": self._turns.is_complete or not self._turns.may_read,
+            "complete": is_complete,
             **one_page(members[::-1], query, _row),
         }
 

@@ -19,6 +19,7 @@ from ..._lowlevel.telemetry import DeadLetter
 from ..._support._subjects import check_name
 from ..._text._strings import clip
 from ...entities._timeline import KeyTimeline, has_failed
+from ...errors import NotConnected
 from ...storage._timelines._json import timeline_json
 from ...storage._timelines._messages import Pools
 from ...storage._timelines._model import Timeline
@@ -36,6 +37,8 @@ ENTRIES = 500
 """The number of a timeline's newest entries that are shown."""
 MESSAGE_CHARACTERS = 65_536
 ENTRY_CHARACTERS = 1000
+LATEST_S = 1e12
+"""Replaces later times, because JSON has no infinity."""
 SEARCH_S = 3.0
 """Seconds for which one request lets the log be searched for a key's events. The next request continues the search."""
 
@@ -53,6 +56,7 @@ class TimelineViews:
         self._show_bytes = show_bytes
         self._readers: dict[tuple[str, str], KeyTimeline] = {}  # by entity and key
         self._searches = BackgroundReads[None](facts)
+        self._deadlines: dict[KeyTimeline, asyncio.Timeout] = {}  # of the running searches in the log
 
     async def search(self, query: Query) -> Json:
         """Find everything that has an id. `open` is the view of the only match."""
@@ -60,6 +64,8 @@ class TimelineViews:
         name = query.get("q", "")[:ID_LENGTH]
         if not name:
             return {"rows": [], "open": None, "entities": [], "complete": True}
+        self._check_connection()
+        self._pause_log_searches()
         await self._turns.refresh()
         turns = await self._turns.find(name)
         present, absent = await key_readers(self._facts.node, name, letters_of=partial(self._letters_of, key=name))
@@ -95,40 +101,67 @@ class TimelineViews:
     async def turn(self, query: Query) -> Json:
         """Return the timeline of a durable turn, or the matches of an ambiguous id, or neither."""
         name = query.get("id", "")[:ID_LENGTH]
-        found: list[TurnSummary] = []
-        if name and self._turns.may_read:
-            self._turns.keep_current()
-            found = await self._turns.find(name, query.get("agent", ""))
+        found = await self._find_latest(name, query.get("agent", "")) if name and self._turns.may_read else []
         if len(found) != 1:
             return {"timeline": None, "matches": [turn_row(each) for each in found[:ROWS]]}
         bucket = await self._turns.bucket()
         turn = found[0]
-        if turn.state == "failed" and turn.failed is None:
-            retry = await latest_retry(bucket, FoundTurn(turn.agent, turn.id, ""))
-            turn = next(iter(await self._turns.find(retry.id, retry.agent)), turn)
         timeline = self._json(await turn_timeline(self._facts.node, bucket, turn))
         facts = {"name": turn.chosen_id or turn.id, "stage": stage_of(turn), "place": turn_place(turn)}
         return {"timeline": timeline | facts, "matches": []}
 
+    async def _find_latest(self, name: str, agent: str) -> list[TurnSummary]:
+        """Return the turns with an id. A retry replaces its failed turn, whose journal may be gone."""
+        self._check_connection()
+        found = await self._turns.find(name, agent)
+        if len(found) == 1 and found[0].state == "failed" and found[0].failed is None:
+            name, agent = found[0].id, found[0].agent
+        elif found or not agent:
+            return found
+        retry = await latest_retry(await self._turns.bucket(), FoundTurn(agent, name, ""))
+        return found if retry.id == name else await self._turns.find(retry.id, agent) or found
+
+    def _check_connection(self) -> None:
+        """Fail at once, so that the page keeps what it shows, and reports the outage."""
+        if not self._facts.node.transport.connected:
+            raise NotConnected("The broker is not reachable")
+
     async def key(self, query: Query) -> Json:
         """Return the timeline of a key. Its events follow when the log has been searched."""
         self._turns.check_role()
+        self._check_connection()
         node = self._facts.node
         place = entity, key = check_name(query.get("agent", ""), "entity"), query.get("key", "")
         if (reader := self._readers.get(place)) is not None:
             await reader.load(self._letters_of(entity, key))
         else:
+            self._pause_log_searches()
             present, absent = await key_readers(node, key, entity, partial(self._letters_of, key=key))
             if (reader := next(iter(present or absent), None)) is None:
                 return {"timeline": None}
         put_newest(self._readers, place, reader, KEPT)
         types = await described_types(node, entity)
-        await self._searches.latest(reader, partial(_search_briefly, reader, types))
+        await self._searches.latest(reader, partial(self._search_log, reader, types))
         return {
             "timeline": self._json(reader.known(types)),
             "searched": reader.is_searched,
             "blocker": self._blocker(reader),
         }
+
+    async def _search_log(self, reader: KeyTimeline, types: Pools) -> None:
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(SEARCH_S) as deadline:
+                    self._deadlines[reader] = deadline
+                    await reader.search_events(types)
+        finally:
+            self._deadlines.pop(reader, None)
+
+    def _pause_log_searches(self) -> None:
+        """Free the event loop for a new search. A key whose page is still open continues with its next request."""
+        for deadline in self._deadlines.values():
+            if not deadline.expired():
+                deadline.reschedule(0)
 
     def _letters_of(self, entity: str, key: str) -> Sequence[DeadLetter]:
         return list(self._facts.pending.key_letters.get((entity, key), {}).values())
@@ -152,18 +185,12 @@ class TimelineViews:
         for name in shown.keys() & {"input", "state"}:
             shown[name] = clip(_text(shown[name], indent=2), MESSAGE_CHARACTERS)
         entries = [
-            row | {"time_s": each.time_s, "ended_s": each.ended_s, "due_s": each.due_s}
+            row | {name: min(getattr(each, name) or 0.0, LATEST_S) for name in ("time_s", "ended_s", "due_s")}
             for row, each in zip(shown["entries"][-ENTRIES:], timeline.entries[-ENTRIES:], strict=True)
         ]
         for row in entries:
             row["value"] = clip(_text(row.get("value", "")), ENTRY_CHARACTERS)
         return shown | {"entries": entries, "omitted": len(timeline.entries) - len(entries)}
-
-
-async def _search_briefly(reader: KeyTimeline, types: Pools) -> None:
-    with suppress(TimeoutError):
-        async with asyncio.timeout(SEARCH_S):
-            await reader.search_events(types)
 
 
 def _text(value: Any, indent: int | None = None) -> str:

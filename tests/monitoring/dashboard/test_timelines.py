@@ -1,5 +1,6 @@
 """The search, the list of turns, the timelines and their controls, through the dashboard's HTTP interface."""
 
+import asyncio
 import json
 from dataclasses import replace
 from urllib.parse import urlencode
@@ -7,18 +8,19 @@ from urllib.parse import urlencode
 import pytest
 from google.protobuf.struct_pb2 import Struct
 
-from agentbus import Node
+from agentbus import Node, on_final_failure
 from agentbus._inspection._dead_letters import payload_values
 from agentbus._inspection._problem_definitions import DEFINITIONS
 from agentbus._inspection._turns import TurnFinder
 from agentbus.demos._temporary_realm import secured
-from agentbus.errors import NotConnected, TurnCancelled
+from agentbus.entities._timeline import KeyTimeline
+from agentbus.errors import TurnCancelled
 from agentbus.messaging._durable._dead_letters import DeadLetter, DeadLetters
 from agentbus.monitoring._dashboard import _agent_problems, _turn_index
 from agentbus.security import Identity
 from agentbus.security.realm._permissions import Layout
 from agentbus.storage.turns._journal_writer import key_of
-from bench._harness.waiting import until
+from bench._harness.waiting import poll_until, until
 
 from .orders import SECRET, Accounts, Checkout, Mailer, Purchase, confirm_orders, pay, sell
 from .test_dashboard import act, opened, quick_rounds, server, url, view  # noqa: F401 - fixtures
@@ -119,13 +121,34 @@ async def test_request_without_a_host_is_found(tmp_path, url):
         assert "is the agent running" in (await act(page, "cancel", **waiting["timeline"]["place"])).text
 
 
+async def purge_journal(node, turn):
+    bucket = (await TurnFinder.open(node)).bucket
+    for key in await bucket.keys(f"{key_of('checkout', turn)}.*"):
+        await bucket.purge(key)
+
+
+async def test_page_of_a_failed_turn_without_a_journal_follows_its_retry(tmp_path, url):
+    checkout = Checkout()
+    async with Node(url, realm="shop", agents=[checkout]) as node:
+        await sell(node, "A-1", "boat")
+        finder = await TurnFinder.open(node)
+        await poll_until(finder.failed)
+        (failed,) = await finder.failed()
+        await purge_journal(node, failed.id)
+        async with opened(tmp_path, url) as page:
+            target = path(*(await view(page, "search?q=A-1", lambda v: v["open"]))["open"])
+            assert steps(await view(page, target)) == [("charge", "done"), ("ship", "failed")]
+            checkout.fixed = True
+            assert (await act(page, "retry-turns", id=failed.id, agent="checkout")).is_success
+            retried = await view(page, target, has_stage("ended"))
+    assert steps(retried) == [("charge", "inherited"), ("ship", "done")]
+
+
 async def test_index_forgets_what_was_removed_while_nobody_watched(tmp_path, url, monkeypatch):
     async with Node(url, realm="shop", agents=[Checkout()], drain_s=0.1) as node, opened(tmp_path, url) as page:
         await (await sell(node, "A-1", "oars")).result()
         (row,) = (await view(page, "turns", lambda v: v["counts"] == {"ended": 1}))["rows"]
-        bucket = (await TurnFinder.open(node)).bucket
-        for key in await bucket.keys(f"{key_of('checkout', row['view'][1]['id'])}.*"):
-            await bucket.purge(key)
+        await purge_journal(node, row["view"][1]["id"])
         monkeypatch.setattr(_turn_index, "FORGOTTEN_S", 0)
         await view(page, "turns", lambda v: v["complete"] and not v["rows"])
 
@@ -161,6 +184,46 @@ async def test_blocked_key_has_one_card_that_leads_to_its_state_and_its_blocker(
         await view(page, "problems", lambda v: "The key hanging of accounts is blocked" in json.dumps(v))
 
 
+async def test_search_pauses_the_reading_of_a_keys_events_which_then_continues(tmp_path, url, monkeypatch):
+    examine = KeyTimeline._examine
+    examined = []
+
+    async def hang_once(reader, stored, pools):
+        examined.append(stored.sequence)
+        if len(examined) == 2:
+            await asyncio.Event().wait()
+        await examine(reader, stored, pools)
+
+    monkeypatch.setattr(KeyTimeline, "_examine", hang_once)
+    monkeypatch.setattr("agentbus.monitoring._dashboard._timeline_views.SEARCH_S", 3600)
+    async with Node(url, realm="shop", agents=[Accounts()]) as node, opened(tmp_path, url) as page:
+        await pay(node, "K", 1, 2, 3)
+        await view(page, "search?q=K", lambda v: v["open"])
+        begun = await view(page, "key?agent=accounts&key=K", lambda _: len(examined) == 2)
+        assert (begun["searched"], "state" in begun["timeline"]) == (False, True)
+        await view(page, "search?q=other")
+        entries = (await view(page, "key?agent=accounts&key=K", lambda v: v["searched"]))["timeline"]["entries"]
+    assert [json.loads(each["value"])["cents"] for each in entries if each["kind"] == "event"] == ["1", "2", "3"]
+
+
+@pytest.mark.parametrize(("resolution", "charges"), [("recorded", 1), ("new", 2)])
+async def test_turn_that_its_hook_has_undone_is_retried_only_with_a_decision(tmp_path, url, resolution, charges):
+    class Refunding(Checkout):
+        @on_final_failure(Checkout.sell)
+        async def refund(self, failed, ctx):
+            await ctx.publish(failed.message, durable=True)
+
+    checkout = Refunding()
+    async with Node(url, realm="shop", agents={"checkout": checkout}) as node, opened(tmp_path, url) as page:
+        await sell(node, "A-1", "boat")
+        await view(page, "turn?id=A-1", has_stage("failed"))
+        checkout.fixed = True
+        assert "--as-new" in (await act(page, "retry-turns", id="A-1")).json()["error"]["message"]
+        assert (await act(page, "retry-turns", id="A-1", resolution=resolution)).is_success
+        await until(lambda: checkout.shipped)
+    assert checkout.charges == charges
+
+
 async def test_letters_and_failed_turns_share_a_list_in_which_one_letter_is_found(tmp_path, url):
     checkout, mailer = Checkout(), Mailer()
     async with Node(url, realm="shop", agents=[checkout, mailer]) as node, opened(tmp_path, url) as page:
@@ -191,20 +254,26 @@ async def test_letters_and_failed_turns_share_a_list_in_which_one_letter_is_foun
         await view(page, "turns?state=failed", lambda v: [row["name"] for row in v["rows"]] == ["later"])
 
 
-async def test_interrupted_retry_says_how_many_letters_were_retried(tmp_path, url, monkeypatch):
+async def test_interrupted_retry_says_how_many_letters_were_retried(tmp_path, server, monkeypatch):
     retry = DeadLetters.retry
 
-    async def retry_until_outage(letters, number, **options):
-        if number > 2:
-            raise NotConnected("the broker is not reachable")
+    async def retry_and_kill_the_broker(letters, number, **options):
         await retry(letters, number, **options)
+        if number == 2:
+            server.kill()
+            monkeypatch.setattr("agentbus.transports._domains.uplink_hint", lambda _: "a short timeout")
+            monkeypatch.setattr("agentbus.transports._domains.UPLINK_S", 0.5)
 
-    async with Node(url, realm="shop", agents=[Mailer()]) as node, opened(tmp_path, url) as page:
-        await confirm_orders(node, 5)
-        through = (await view(page, "dead-letters", lambda v: v["count"] == 5))["through"]
-        monkeypatch.setattr(DeadLetters, "retry", retry_until_outage)
+    async with opened(tmp_path, server.url) as page:
+        async with Node(server.url, realm="shop", agents=[Mailer()]) as node:
+            await confirm_orders(node, 5)
+            through = (await view(page, "dead-letters", lambda v: v["count"] == 5))["through"]
+        monkeypatch.setattr(DeadLetters, "retry", retry_and_kill_the_broker)
         refusal = await act(page, "retry", through=through)
         assert refusal.json()["error"]["message"].startswith("Retried 2 of 5 dead letters. The action was then inter")
+        assert "not reachable" in (await page.get("/api/turn?id=A-1")).text
+        monkeypatch.undo()
+        server.start()
         await view(page, "history?q=retried+2+of+5", lambda v: v["entries"])
 
 

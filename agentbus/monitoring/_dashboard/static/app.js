@@ -45,7 +45,9 @@ async function refresh() {
     if (request !== latestRequest) return;
     [status, trouble, clock.now] = [{ ...answer, received: Date.now() }, "", answer.now_s];
     if (answer.view.open && moved) { // A search with one match. Back must not return to it.
-      history.replaceState(null, "", address(...answer.view.open));
+      const target = address(...answer.view.open);
+      forgetScroll(target);
+      history.replaceState(null, "", target);
       return refresh();
     }
     content = VIEWS[view][0](answer.view, Object.fromEntries(new URLSearchParams(location.search)), answer.controls);

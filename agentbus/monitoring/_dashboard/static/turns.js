@@ -17,7 +17,7 @@ export function turnStatus(state, stage) {
   return state === "failed" ? badge("failed, not listed") : status(state);
 }
 
-export const stillReading = ({ complete }) => !complete && h("p.card", "The dashboard is still reading the turns, so some may be missing.");
+export const stillReading = ({ complete }) => !complete && h("p.card", "The dashboard has not read all turns yet, so some may be missing.");
 
 const rowKey = (row) => JSON.stringify(row.view);
 
