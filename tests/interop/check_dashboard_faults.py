@@ -53,7 +53,9 @@ async def test_cards_follow_a_kill_a_restart_and_a_fix(server, shop):  # noqa: F
         fixed.fixed = True
         async with Node(server.url, realm="shop", agents=[fixed], drain_s=0.1):
             await node.dead_letters.retry(dashboard.facts.pending.letters[0].number)
-            await expect(page.locator(".problem.good")).to_contain_text(re.compile("Works again.*succeeded 1 time", re.DOTALL))
+            await expect(page.locator(".problem.good")).to_contain_text(
+                re.compile("Works again.*succeeded 1 time", re.DOTALL)
+            )
             await expect(main).not_to_contain_text("Fix the error")
             await check_accessibility(page)
 

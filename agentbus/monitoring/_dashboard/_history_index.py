@@ -30,7 +30,7 @@ FAILURES = ("failure", "refusal", "restart", "given_up", "tool_failure", "model_
 REPORTS = ("calls", "stuck", "blocked")
 """The kinds of entries with the details of a problem that a node reports in its discovery replies."""
 _ESCAPED_JOINER = re.compile(r"(?<=[^\x00-\x7f])\\u(200[cd])(?=[^\x00-\x7f])")
-_WITHOUT_JOINERS = dict.fromkeys((0x200C, 0x200D))
+_WITHOUT_JOINERS = str.maketrans("", "", "\u200c\u200d")
 
 
 def put_newest[K, V](mapping: dict[K, V], key: K, value: V, limit: int) -> None:
@@ -340,7 +340,7 @@ class HistoryIndex:
             return
         if before is not None and before.epoch < entry.epoch:
             self.count(replace(before, kind="crash", agent=entry.node, at_s=entry.at_s))
-        elif before is None:
+        elif before is None and entry.kind == "started":
             self._replace_killed_node(entry)
         self.retired.pop(entry.node, None)
         put_newest(self.running, entry.node, entry, MAX_NODES)

@@ -1,8 +1,8 @@
 """Derive the recent jobs of each type, and their bidders, from the nodes' decisions. This module does no I/O.
 
 The buyer's decision ``done`` or ``not done`` is the outcome of a job. But a buyer's decisions are lost when its process
-ends, as `agentbus load` does. The winners' records ``finished it`` and ``failed it`` then stand in for the outcome: a job
-has failed if none of its attempts has finished.
+ends, as `agentbus load` does. The winners' records ``finished it`` and ``failed it`` then stand in for the outcome. A
+job has failed if none of its attempts has finished.
 """
 
 from __future__ import annotations

@@ -56,6 +56,7 @@ class HeldJob:
     referable: bool
     reported: bool
     stale: bool
+    price: float = 0.0
     pinned: bool = False
     began_s: float = 0.0
     confirmed_until_s: float = -inf

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 import pytest
 
 from agentbus import Agent, Context, Message, Node, on, rpc
-from agentbus.entities import Entity, EntityContext
 from agentbus._inspection._discovery import BehaviorTotals, Service
 from agentbus._inspection._letter_problems import LetterFailure, letter_problems
+from agentbus.entities import Entity, EntityContext
 from agentbus.messaging._durable._realm_event_history import HistoryEntry
 from agentbus.monitoring._dashboard._agent_problems import agent_problems
 from agentbus.monitoring._dashboard._fleet import Fleet
@@ -38,7 +38,9 @@ def test_each_exception_type_is_a_cause_with_a_lasting_key(kind):
     history = history_of(failure("KeyError", 1, 35, kind), failure("ZeroDivisionError", 200, 15, kind))
 
     def cards(now_s):
-        return {each.key: (each.count, each.error, each.latest_s) for each in agent_problems(Fleet(), history, {}, now_s)}
+        return {
+            each.key: (each.count, each.error, each.latest_s) for each in agent_problems(Fleet(), history, {}, now_s)
+        }
 
     second = {f"{kind}/a/b/ZeroDivisionError": (15, "ZeroDivisionError", 200)}
     assert cards(201) == {f"{kind}/a/b": (35, "KeyError", 1)} | second
@@ -89,7 +91,9 @@ async def test_the_card_shows_that_a_retry_has_worked_after_a_fix(tmp_path, url)
                 await node.publish(Order(item=item), durable=True)
             letters = await view(page, "dead-letters", lambda shown: shown["count"] == 2)
         async with Node(url, realm="shop", agents=[fixed], drain_s=0.1):
-            before = problems(await view(page, "problems", lambda shown: problems(shown).get(key, {}).get("count") == 2))
+            before = problems(
+                await view(page, "problems", lambda shown: problems(shown).get(key, {}).get("count") == 2)
+            )
             assert (await act(page, "retry", through=letters["through"])).is_success
             after = problems(await view(page, "problems", lambda shown: "succeeded 2 times" in str(shown)))
     assert (before[key]["recovered"], after[key]["recovered"]) == (False, True)

@@ -187,7 +187,9 @@ def test_roll_call_needs_every_answer_and_every_record():
         call.observe(recorded, services, recorded or (), 100.0)
         return " ".join(call.unseen(recorded or ()))
 
-    full = StreamState(messages=10, size=990, first=5, last=14, limits=StreamLimits(max_bytes=1000), first_s=time.time() - 60)
+    full = StreamState(
+        messages=10, size=990, first=5, last=14, limits=StreamLimits(max_bytes=1000), first_s=time.time() - 60
+    )
     assert unseen({"a"}, "a") == unseen({"a"}, "a", state=replace(full, size=100)) == ""
     assert unseen({"a", "b"}, "a") == "the node b"
     assert unseen(None, "a") == "which nodes should run"

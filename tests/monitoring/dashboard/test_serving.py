@@ -58,7 +58,9 @@ async def test_an_operator_signs_in_and_acts_through_a_proxy_with_tls(tmp_path, 
         assert (str(entered.url), [cookie.secure for cookie in browser.cookies.jar]) == (f"{origin}/ops/", [True])
         assert (await browser.get("/static/app.js")).is_success
         letters = await view(browser, "dead-letters", lambda shown: shown["count"])
-        dropped = await browser.post("/api/actions/drop", json={"through": letters["through"]}, headers={"Origin": origin})
+        dropped = await browser.post(
+            "/api/actions/drop", json={"through": letters["through"]}, headers={"Origin": origin}
+        )
         assert dropped.json()["text"] == "Dropped 1 dead letter"
         unknown = await browser.get("/no/such/view", headers={"Accept": "text/html"})
         assert (unknown.status_code, '<base href="/ops/">' in unknown.text) == (404, True)
