@@ -12,19 +12,15 @@ from typing import TYPE_CHECKING, Any
 from ..._inspection._operations import cancel_turn, failed_record, skip_work
 from ..._inspection._problem_tracking import Problem
 from ..._lowlevel.telemetry import HistoryWriter
+from ..._lowlevel.timelines import Resolution, TurnSummary, checked_key, dismiss, request_retry
 from ..._support._subjects import check_name
 from ..._text._strings import join_sentences
-from ...agents._repetition._model import Resolution
-from ...entities._model import checked_key
 from ...errors import AgentBusError, ConfigurationError, NoResponders, Refused
-from ...storage.turns._failed_turns import dismiss
-from ...storage.turns._manual_retry import request_retry
-from ...storage.turns._summaries import TurnSummary
 from ._failed_work import select_turns
 from ._lists import turn_place
 from ._network import NetworkFacts
 from ._pending import TIMEOUT_S, LetterSummary
-from ._turn_index import TurnIndex
+from ._watched_turns import WatchedTurns
 
 if TYPE_CHECKING:
     from ...security import KeyPair
@@ -75,7 +71,7 @@ class PageActions:
     def __init__(
         self,
         facts: NetworkFacts,
-        turns: TurnIndex,
+        turns: WatchedTurns,
         problems: Callable[[], list[Problem]],
         signer: tuple[KeyPair, bytes] | None,
         *,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from ..._inspection._operations import open_keys
-from ...entities._timeline import has_failed
+from ..._lowlevel.timelines import has_failed
 from ...errors import AgentBusError
 from ._lists import Json
 from ._network import NetworkFacts

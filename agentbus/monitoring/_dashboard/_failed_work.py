@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from ..._inspection._dead_letters import Payload, payload_text
+from ..._lowlevel.timelines import TurnSummary
 from ...errors import AgentBusError
-from ...storage.turns._summaries import TurnSummary
 from ._history_index import put_newest
 from ._lists import Json, Query, letter_row, one_page, turn_contains, turn_place, turn_row
 from ._network import NetworkFacts
 from ._pending import LetterSummary
-from ._turn_index import TurnIndex
+from ._watched_turns import WatchedTurns
 
 GROUPS = 100
 LETTER_S = 15.0
@@ -35,7 +35,7 @@ class FailedWorkViews:
         show_bytes: Formats an event whose type is unknown.
     """
 
-    def __init__(self, facts: NetworkFacts, turns: TurnIndex, show_bytes: Callable[[Payload], str]) -> None:
+    def __init__(self, facts: NetworkFacts, turns: WatchedTurns, show_bytes: Callable[[Payload], str]) -> None:
         self._facts = facts
         self._turns = turns
         self._show_bytes = show_bytes

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from ...storage.turns._summaries import UNFINISHED, TurnSummary
+from ..._lowlevel.timelines import UNFINISHED, TurnSummary
 from ._pending import LetterSummary
 
 Json = dict[str, Any]

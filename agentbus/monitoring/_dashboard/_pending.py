@@ -15,7 +15,7 @@ from urllib.parse import unquote
 from ..._inspection._dead_letters import all_letters, dead_letter_state, error_type_of, payload_values
 from ..._inspection._queries import CommandConnection
 from ..._lowlevel.telemetry import DeadLetter, durable_of
-from ...entities._events import KEY_HEADER
+from ..._lowlevel.timelines import KEY_HEADER
 from ...runtime._node import Node
 
 if TYPE_CHECKING:

@@ -16,21 +16,17 @@ from typing import Any
 from ..._inspection._dead_letters import Payload
 from ..._inspection._timelines import described_types, key_readers, turn_timeline
 from ..._lowlevel.telemetry import DeadLetter
+from ..._lowlevel.timelines import FoundTurn, KeyTimeline, Pools, TurnSummary, has_failed, latest_retry
+from ..._lowlevel.turns import timeline_json
 from ..._support._subjects import check_name
 from ..._text._strings import clip
-from ...entities._timeline import KeyTimeline, has_failed
 from ...errors import NotConnected
-from ...storage._timelines._json import timeline_json
-from ...storage._timelines._messages import Pools
-from ...storage._timelines._model import Timeline
-from ...storage.turns._retry_links import latest_retry
-from ...storage.turns._summaries import TurnSummary
-from ...storage.turns._turn_lookup import FoundTurn
+from ...storage import Timeline
 from ._background_reads import KEPT, BackgroundReads
 from ._history_index import error_of, put_newest
 from ._lists import ROWS, Json, Query, letter_row, one_page, stage_of, turn_contains, turn_place, turn_row
 from ._network import NetworkFacts
-from ._turn_index import TurnIndex
+from ._watched_turns import WatchedTurns
 
 ID_LENGTH = 1000
 ENTRIES = 500
@@ -50,7 +46,7 @@ class TimelineViews:
         show_bytes: Formats a message whose type is unknown.
     """
 
-    def __init__(self, facts: NetworkFacts, turns: TurnIndex, show_bytes: Callable[[Payload], str]) -> None:
+    def __init__(self, facts: NetworkFacts, turns: WatchedTurns, show_bytes: Callable[[Payload], str]) -> None:
         self._facts = facts
         self._turns = turns
         self._show_bytes = show_bytes

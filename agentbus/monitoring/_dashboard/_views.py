@@ -36,7 +36,7 @@ from ._node_problems import lost_agents
 from ._problems import ProblemList
 from ._samples import HOUR_S
 from ._timeline_views import TimelineViews
-from ._turn_index import TurnIndex
+from ._watched_turns import WatchedTurns
 from ._waterfall import ask_for_steps, waterfall
 
 Json = dict[str, Any]
@@ -63,7 +63,7 @@ class PageViews:
         self._descriptions: dict[str, Service] = {}
         self._trees: dict[str, tuple[float, list[tuple[str, str, str, str]]]] = {}
         self._calls = BackgroundReads[Json](facts)
-        self.turns = TurnIndex(facts)
+        self.turns = WatchedTurns(facts)
         self._timelines = TimelineViews(facts, self.turns, show_request)
         failed_work = FailedWorkViews(facts, self.turns, show_request)
         self._jobs_view = JobsView(facts)

@@ -23,6 +23,10 @@ class Payment(Message, package="dashboard_orders"):
     cents: int = 0
 
 
+class Closed(Message, package="dashboard_orders"):
+    order: str
+
+
 class Nudge(Message, package="dashboard_orders"):
     text: str = ""
 
@@ -56,6 +60,10 @@ class Checkout(Agent):
 class Accounts(Entity):
     state = Payment
     supervision = RESUME
+
+    @on(Closed, key="order")
+    async def close(self, closed: Closed, ctx: EntityContext[Payment]) -> None:
+        ctx.delete()
 
     @on(Payment, key="order", max_deliver=1000, backoff=Backoff(first_s=0.1, max_s=0.5))
     async def pay(self, payment: Payment, ctx: EntityContext[Payment]) -> None:

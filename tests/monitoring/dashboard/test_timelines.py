@@ -9,6 +9,7 @@ import pytest
 from google.protobuf.struct_pb2 import Struct
 
 from agentbus import Node, on_final_failure
+from agentbus._inspection import _turn_index
 from agentbus._inspection._dead_letters import payload_values
 from agentbus._inspection._problem_definitions import DEFINITIONS
 from agentbus._inspection._turns import TurnFinder
@@ -16,7 +17,7 @@ from agentbus.demos._temporary_realm import secured
 from agentbus.entities._timeline import KeyTimeline
 from agentbus.errors import TurnCancelled
 from agentbus.messaging._durable._dead_letters import DeadLetter, DeadLetters
-from agentbus.monitoring._dashboard import _agent_problems, _turn_index
+from agentbus.monitoring._dashboard import _agent_problems
 from agentbus.security import Identity
 from agentbus.security.realm._permissions import Layout
 from agentbus.storage.turns._journal_writer import key_of

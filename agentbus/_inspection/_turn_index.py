@@ -1,9 +1,8 @@
 """Keep a summary of each stored turn in memory, so that no request has to read all journals.
 
-The index reads the bucket of the journals once when the dashboard starts. After that, it reads only the new writes, and
-only while somebody watches. A deletion leaves a marker for a short time, and a purge leaves none. After a pause, the
-index therefore compares its keys with the bucket's keys. An operator purges the records of failed turns, so those keys
-are compared each time.
+The first read covers the whole bucket of the journals, and each later read covers only the new writes. A deletion
+leaves a marker for a short time, and a purge leaves none. After a pause, the index therefore compares its keys with the
+bucket's keys. An operator purges the records of failed turns, so those keys are compared each time.
 """
 
 from __future__ import annotations
@@ -16,21 +15,20 @@ from math import inf
 
 from google.protobuf.message import DecodeError
 
-from ..._inspection._turns import TurnFinder
-from ..._support._subjects import check_name
-from ...entities._follower import last_sequence, read_range
-from ...errors import CheckpointInvalid, Unauthorized
-from ...messaging._sites._site_placement import site_of
-from ...runtime._node import Node
-from ...storage._key_value_bucket import Bucket, attach_bucket
-from ...storage._store_access import stream_of
-from ...storage._store_interface import Entry
-from ...storage.turns._codec import TurnReceipt, TurnRecord, decode
-from ...storage.turns._failed_turns import RECORDS, parse_failed, read_failed
-from ...storage.turns._journal_store import BUCKET
-from ...storage.turns._journal_values import FORGOTTEN_S
-from ...storage.turns._journal_writer import key_of
-from ...storage.turns._summaries import (
+from .._support._subjects import check_name
+from ..entities._follower import last_sequence, read_range
+from ..errors import CheckpointInvalid
+from ..messaging._sites._site_placement import site_of
+from ..runtime._node import Node
+from ..storage._key_value_bucket import Bucket, attach_bucket
+from ..storage._store_access import stream_of
+from ..storage._store_interface import Entry
+from ..storage.turns._codec import TurnReceipt, TurnRecord, decode
+from ..storage.turns._failed_turns import RECORDS, parse_failed, read_failed
+from ..storage.turns._journal_store import BUCKET
+from ..storage.turns._journal_values import FORGOTTEN_S
+from ..storage.turns._journal_writer import key_of
+from ..storage.turns._summaries import (
     Progress,
     TurnSummary,
     claimed_method,
@@ -39,18 +37,15 @@ from ...storage.turns._summaries import (
     summarize_failed,
     summarize_journal,
 )
-from ...transports._current_reads import read_current
-from ...transports._stream_specs import NoStream
-from ...transports.nats._jetstream import STREAM_MISSING, ApiError
-from ._background_reads import BackgroundReads
-from ._network import NetworkFacts
+from ..transports._current_reads import read_current
+from ..transports._stream_specs import NoStream
+from ..transports.nats._jetstream import STREAM_MISSING, ApiError
+from ._turns import TurnFinder
 
 JOURNALS = "*.turns.*.*"
 WAITS = "*.parked.*"
 RECEIPTS = "*.receipts.>"
 FAILURES = f"*.{RECORDS}.*"
-CURRENT_S = 5.0
-"""Seconds between two reads while the page shows a view without turns."""
 
 
 @dataclass(slots=True)
@@ -79,41 +74,20 @@ class TurnIndex:
         is_complete: Whether the index has caught up with the bucket since the start or the last pause.
     """
 
-    def __init__(self, facts: NetworkFacts) -> None:
-        self._facts = facts
+    def __init__(self, node: Node) -> None:
+        self._node = node
         self._time = asyncio.get_running_loop().time
-        self._reads = BackgroundReads[None](facts)
         self._journals: dict[str, _Journal] = {}
         self._parked: set[str] = set()  # the keys of journals
         self._receipts: dict[str, TurnReceipt] = {}
         self.failed: dict[str, TurnSummary] = {}
         self.is_complete = False
         self._position = 0  # the sequence number of the last write that was read
-        self._started_s = -inf  # when the last read began
         self._read_s = -inf  # when the last successful read began
 
-    @property
-    def may_read(self) -> bool:
-        return self._facts.may_read("Dead letters")
-
-    def check_role(self) -> None:
-        """Raise `Unauthorized` unless the dashboard's identity may read turns and keys."""
-        if not self.may_read:
-            raise Unauthorized("this identity may not read turns and keys. Use an operator's identity")
-
-    def keep_current(self) -> None:
-        """Read the new writes in the background, at most every `CURRENT_S`."""
-        if self.may_read and self._facts.node.transport.connected and self._time() - self._started_s >= CURRENT_S:
-            self._reads.start("", self._read)
-
-    async def refresh(self) -> None:
-        """Read the new writes, but wait for them only briefly."""
-        if self.may_read and self._facts.node.transport.connected:
-            await self._reads.latest("", self._read)
-
     async def bucket(self) -> Bucket:
-        node = self._facts.node
-        return await attach_bucket(node.transport, self._facts.realm, BUCKET, site_of(node.transport))
+        node = self._node
+        return await attach_bucket(node.transport, node.subjects.realm, BUCKET, site_of(node.transport))
 
     def turns(self) -> Iterator[TurnSummary]:
         """Yield all turns, in no particular order."""
@@ -125,7 +99,7 @@ class TurnIndex:
     async def find(self, name: str, agent: str = "") -> list[TurnSummary]:
         """Like `TurnFinder.find`. The index only supplies candidates, and each result is read from the bucket."""
         bucket = await self.bucket()
-        finder = _IndexedFinder(self._facts.node, bucket, check_name(agent, "agent") if agent else "*", self)
+        finder = _IndexedFinder(self._node, bucket, check_name(agent, "agent") if agent else "*", self)
         found: list[TurnSummary] = []
         for each in await finder.find(name):
             if each.state != "failed":
@@ -160,8 +134,9 @@ class TurnIndex:
 
     # -- reading the bucket --------------------------------------------------------------------------------------------
 
-    async def _read(self) -> None:
-        self._started_s = began_s = self._time()
+    async def read(self) -> None:
+        """Read the new writes. Calls must not overlap. Raises the errors of the storage."""
+        began_s = self._time()
         has_paused = began_s - self._read_s > FORGOTTEN_S / 2
         self.is_complete &= not has_paused
         try:

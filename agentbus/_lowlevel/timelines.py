@@ -1,0 +1,29 @@
+"""Reads the timelines of turns and keys, and retries or dismisses failed turns, for the dashboard."""
+
+from __future__ import annotations
+
+from ..agents._repetition._model import Resolution
+from ..entities._events import KEY_HEADER
+from ..entities._model import checked_key
+from ..entities._timeline import KeyTimeline, has_failed
+from ..storage._timelines._messages import Pools
+from ..storage.turns._failed_turns import dismiss
+from ..storage.turns._manual_retry import request_retry
+from ..storage.turns._retry_links import latest_retry
+from ..storage.turns._summaries import UNFINISHED, TurnSummary
+from ..storage.turns._turn_lookup import FoundTurn
+
+__all__ = [
+    "KEY_HEADER",
+    "UNFINISHED",
+    "FoundTurn",
+    "KeyTimeline",
+    "Pools",
+    "Resolution",
+    "TurnSummary",
+    "checked_key",
+    "dismiss",
+    "has_failed",
+    "latest_retry",
+    "request_retry",
+]
