@@ -377,5 +377,7 @@ class HistoryIndex:
     def _turn(self, entry: HistoryEntry) -> None:
         turn, hour = TurnTotals.of(entry), int(entry.at_s // 3600)
         key = (entry.agent, detail_text(entry, "session"))
+        if not (key[1] or turn.tokens or turn.tool_calls):  # A workflow is no conversation.
+            return
         put_newest(self.conversations, key, self.conversations.get(key, TurnTotals()) + turn, MAX_KEYS)
         put_newest(self._hours, hour, self._hours.get(hour, TurnTotals()) + turn, 25)

@@ -97,7 +97,7 @@ class Dashboard:
         self.facts = NetworkFacts(node, identity)
         hint = "" if read_only or signer else "To approve or refuse calls here, start the dashboard with --key FILE."
         self.views = PageViews(self.facts, show_request, hint)
-        self._actions = PageActions(self.facts, self.views.problems, signer, read_only=read_only)
+        self._actions = PageActions(self.facts, self.views.turns, self.views.problems, signer, read_only=read_only)
         base = f"{urlsplit(self._public_url).path}/"
         secure = self._public_url.startswith("https:") if self._public_url else tls_cert is not None
         access = Middleware(TokenCheck, *tokens, base, secure)
@@ -112,6 +112,7 @@ class Dashboard:
         self.url = self._public_url or self._server.url.replace("//0.0.0.0:", "//127.0.0.1:").replace("[::]", "[::1]")
         self.link = f"{self.url}/?token={self._token}"
         self.facts.start({name: extra for name, (extra, needed) in EXTRAS.items() if not all(map(find_spec, needed))})
+        self.views.turns.keep_current()
         if self._notify is not None:
             notifier = WebhookNotifier(
                 self._notify, self.facts, self.views.problems, self.url, self._folder, resolved=self._notify_resolved

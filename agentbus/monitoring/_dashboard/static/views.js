@@ -10,6 +10,8 @@ import {
   link, number, plural, searchForm, section, table, time,
 } from "./parts.js";
 import { problems } from "./problems.js";
+import { durableTurn, key } from "./timeline.js";
+import { matches, search, turns } from "./turns.js";
 import { waterfall } from "./waterfall.js";
 
 const TONES = {
@@ -91,7 +93,7 @@ function agent(facts, parameters) {
 function runningTurns(turns, controls) {
   const cancel = (turn) =>
     turn.durable && controls.includes("cancel")
-      ? control("Cancel turn", "cancel", { id: turn.id }, `Cancel this turn of ${turn.agent} permanently?`, { tone: "danger", detail: turn.id })
+      ? control("Cancel turn", "cancel", { id: turn.id, agent: turn.agent }, `Cancel this turn of ${turn.agent} permanently?`, { tone: "danger", detail: turn.id })
       : turn.durable ? "durable" : "not durable";
   const cells = (turn) => [
     link(`${turn.agent}.${turn.behavior}`, "turn", { id: turn.id }), turn.session || "–", ago(turn.started_s), cancel(turn),
@@ -115,7 +117,7 @@ function conversations({ running, conversations, budgets, sum }, parameters, con
     row.spent,
   ];
   return [
-    heading("Conversations", "Turns that are durable or have a session, in the last 24 hours"),
+    heading("Conversations", "Turns that have a session, or have called a model or a tool, in the last 24 hours"),
     totals(sum),
     runningTurns(running, controls),
     section("Sessions", conversations.length ? table(columns, conversations, cells, (row) => `${row.agent} ${row.session}`) : empty("No turn has ended yet.")),
@@ -144,16 +146,15 @@ function conversation({ turns, running, sum, before }, parameters, controls) {
 }
 
 function turn(facts, { id = "" }, controls) {
-  const { turns, running, tree } = facts;
+  const { turns, running, tree, timeline } = facts;
   const cells = ([at, message, , answer]) => [h("span.time", at.slice(0, 12)), h("span.tree", message), answer];
   const forgotten = "No running node remembers this turn. Nodes keep their newest messages, and only until they stop.";
-  return [
-    heading("Turn", id),
-    runningTurns(running, controls),
-    turns.length > 0 && section("Result", turnTable(turns)),
-    section("Model calls, tool calls and approvals", waterfall(facts)),
-    section("Causes and effects", tree.length ? table(["Time (UTC)", "Message", "Answer"], tree, cells) : empty(forgotten)),
-  ];
+  const calls = section("Model calls, tool calls and approvals", waterfall(facts));
+  const causes = section("Causes and effects", tree.length ? table(["Time (UTC)", "Message", "Answer"], tree, cells) : empty(forgotten));
+  if (facts.matches.length) return [heading("Several turns have this id", id), matches(facts.matches)];
+  if (timeline) return [durableTurn(timeline, controls), facts.steps?.length > 0 && calls, tree.length > 0 && causes];
+  if (!turns.length && !running.length && !tree.length) return [heading("Turn", id), empty("This turn is not stored, and no running node remembers it.")];
+  return [heading("Turn", id), runningTurns(running, controls), turns.length > 0 && section("Result", turnTable(turns)), calls, causes];
 }
 
 function entries(rows) {
@@ -207,7 +208,10 @@ export const VIEWS = {
   jobs: [jobs, "jobs"],
   conversations: [conversations, "conversations"],
   conversation: [conversation, "conversations"],
-  turn: [turn, "conversations"],
+  search: [search, "search"],
+  turns: [turns, "turns"],
+  turn: [turn, "turns"],
+  key: [key, "search"],
   approvals: [approvals, "approvals"],
   "dead-letters": [deadLetters, "dead-letters"],
   "dead-letter": [deadLetter, "dead-letters"],
