@@ -19,7 +19,7 @@ from starlette.routing import Route
 
 from ..._support._state_folders import state_home
 from ..._text._terminal_escaping import json_text
-from ..._web import WebServer, checked_public_url, web_app
+from ..._web import WebServer, checked_public_url, error_response, web_app
 from ...errors import AgentBusError
 from ...runtime._node import Node
 from ._access import PRIVATE, STATIC, TokenCheck, load_token
@@ -97,11 +97,12 @@ class Dashboard:
         self.facts = NetworkFacts(node, identity)
         hint = "" if read_only or signer else "To approve or refuse calls here, start the dashboard with --key FILE."
         self.views = PageViews(self.facts, show_request, hint)
-        self._actions = PageActions(self.facts, self.views.problems, signer, read_only=read_only)
+        self._actions = PageActions(self.facts, self.views.turns, self.views.problems, signer, read_only=read_only)
         base = f"{urlsplit(self._public_url).path}/"
         secure = self._public_url.startswith("https:") if self._public_url else tls_cert is not None
         access = Middleware(TokenCheck, *tokens, base, secure)
         app = web_app(self._routes(base), host=host, public_url=public_url, max_body_bytes=1 << 16, middleware=[access])
+        app.add_exception_handler(404, partial(_not_found, _page("not-found.html", base)))
         self._server = WebServer(app, name="the dashboard", host=host, port=port, tls_cert=tls_cert, tls_key=tls_key)
         self._exit = AsyncExitStack()
 
@@ -111,6 +112,7 @@ class Dashboard:
         self.url = self._public_url or self._server.url.replace("//0.0.0.0:", "//127.0.0.1:").replace("[::]", "[::1]")
         self.link = f"{self.url}/?token={self._token}"
         self.facts.start({name: extra for name, (extra, needed) in EXTRAS.items() if not all(map(find_spec, needed))})
+        self.views.turns.keep_current()
         if self._notify is not None:
             notifier = WebhookNotifier(
                 self._notify, self.facts, self.views.problems, self.url, self._folder, resolved=self._notify_resolved
@@ -127,7 +129,7 @@ class Dashboard:
         return self._server.url
 
     def _routes(self, base: str) -> list[Route]:
-        page = (STATIC / "index.html").read_text("utf-8").replace("{base}", html.escape(base))
+        page = _page("index.html", base)
         routes = [Route(f"/{name}", _fixed(page, "text/html")) for name in ("", *self.views.by_name)]
         routes += [
             Route(f"/static/{path.name}", _fixed(path.read_text("utf-8"), MEDIA_TYPES[path.suffix]))
@@ -171,6 +173,17 @@ class Dashboard:
             raise HTTPException(400, str(error)) from None
         except AgentBusError as error:
             raise HTTPException(409, str(error)) from None
+
+
+def _page(name: str, base: str) -> str:
+    return (STATIC / name).read_text("utf-8").replace("{base}", html.escape(base))
+
+
+async def _not_found(page: str, request: Request, error: Exception) -> Response:
+    """Answer a browser with a page, and a program with JSON."""
+    if "text/html" not in request.headers.get("accept", ""):
+        return error_response(404, error.detail if isinstance(error, HTTPException) else str(error), PRIVATE)
+    return Response(page, 404, PRIVATE | {"Content-Security-Policy": POLICY}, "text/html")
 
 
 def _json(body: object) -> Response:
