@@ -94,6 +94,15 @@ class WatchedStream:
         elif not self._alarm_lasts(now):
             self._anomalies.end_alarm()
 
+    def observe_batch(self, timestamp_s: float, count: int, total: float, now: float) -> None:
+        """Score `count` requests whose durations, or whose 0/1 failures, add up to `total`. An empty batch is ignored.
+
+        Pass the number of requests in a fixed interval as a batch of one reading, also if it is 0. Batches should be
+        5 s or more apart. Such a stream is never stuck, and only a change by a factor of about two is an anomaly.
+        """
+        if count:
+            self.observe(timestamp_s, total / count, now)
+
     def poll(self, now: float) -> StreamState:
         """Return the state. It changes rarely, because each change causes gossip."""
         state, known = self._alarm_state(now), self._state
