@@ -9,7 +9,7 @@ faults are a shift of 50% on one node, a shift on all nodes, and a stuck sensor.
 
 For outages, one node watches synthetic rates that lose 80% suddenly or gradually, and healthy rates.
 
-For schedules, a node that is replaced on each working day watches nine kinds of stream for six weeks. For deployments,
+For weeks, a node that is replaced on each working day watches 14 kinds of stream for six weeks. For deployments,
 an outage starts while a node is replaced every 2 s. With --nab, a node watches the real files of that corpus.
 """
 
@@ -23,9 +23,9 @@ from pathlib import Path
 
 from .._harness.checkout import extract
 from .._harness.processes import ROOT
-from . import aggregates, deployments, incidents, outages, real_streams, schedules
+from . import aggregates, deployments, incidents, outages, real_streams, weeks
 
-PARTS = ("moving", "scale", "incidents", "outages", "schedules", "deployments", "nab")
+PARTS = ("moving", "scale", "incidents", "outages", "weeks", "deployments", "nab")
 
 
 def main() -> int:
@@ -46,7 +46,7 @@ def main() -> int:
         "scale": aggregates.step_and_traffic(options.nodes, options.seed),
         "incidents": incidents.run(range(options.seed, options.seed + (options.runs or 20))),
         "outages": outages.run(range(options.seed, options.seed + (options.runs or 20))),
-        "schedules": schedules.run(range(options.seed, options.seed + (options.runs or 5))),
+        "weeks": weeks.run(range(options.seed, options.seed + (options.runs or 5))),
         "deployments": deployments.run(range(options.seed, options.seed + (options.runs or 5))),
         "nab": real_streams.run(options.nab) if options.nab else (),
     }

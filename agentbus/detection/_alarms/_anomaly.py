@@ -19,7 +19,6 @@ from ._level_shift import HISTORY, LevelShift, has_become_normal
 from ._model import Reading
 from ._off_schedule import OffScheduleDetector
 from ._outage import OutageDetector
-from ._profile_scaler import ProfileScaler
 from ._schedule import StreamSchedule
 from ._stored_profile import StreamProfile
 
@@ -39,7 +38,7 @@ class AnomalyTracker:
         self._level = LevelShift(self._exemptions)
         self._outage = OutageDetector(self._history, self._exemptions)
         self._off_schedule = OffScheduleDetector(schedule)
-        self._scaler: ProfileScaler | None = None  # It exists once a profile was restored.
+        self._scale = 1.0  # the factor between the levels of a stored profile and the current levels
         self._deviation: Deviation | None = None  # It exists for as long as the alarm does.
         self._ended: Deviation | None = None  # the previous anomaly, unless its level has become normal
         self._worsened = 0, 0.0  # the record and the time at which the anomaly started or last became worse
@@ -53,37 +52,52 @@ class AnomalyTracker:
         return self._detector is None and self._level.is_learning
 
     @property
+    def has_readings(self) -> bool:
+        return self._history.count > 0
+
+    @property
     def severity(self) -> float:
         return self._deviation.severity if self._deviation else 0.0
 
     def relearn_level(self) -> None:
         self._level = LevelShift(self._exemptions)
 
-    def note_incident(self, direction: int) -> None:
-        self._level.note_incident(direction)
+    def end_changes(self, *, forgets_level: bool) -> None:
+        """End all changes, because the stream is normal. With `forgets_level`, its recent level was not normal."""
+        self._level.end()
+        self._outage.end()
+        if forgets_level:
+            self.relearn_level()
+            self._history.blocks.clear()
+
+    def rescale(self, factor: float) -> None:
+        """Adapt the profile to a new normal level. NaN discards it."""
+        self._scale *= factor
+        self._schedule.archive.scale(factor)
+        self._schedule.refresh(survey=True)
+        self._history.levels.scale(factor)
+        self._history.variances.scale(factor * factor)
+        self._off_schedule = OffScheduleDetector(self._schedule)
+        self.end_changes(forgets_level=True)
 
     def profile(self) -> StreamProfile:
         archive = self._schedule.archive
         half_hour, means = self._history.levels.export()
         _, variances = self._history.variances.export()
-        is_falling = self._off_schedule.is_falling
-        return StreamProfile(archive.slot, archive.lows, archive.highs, half_hour, means, variances, is_falling)
+        return StreamProfile(archive.slot, archive.lows, archive.highs, half_hour, means, variances)
 
     def restore(self, profile: StreamProfile) -> None:
         """Adopt a profile for the time before the first reading. A later call must pass a newer save of it."""
-        if self._scaler is not None and self._scaler.first_slot != self._schedule.archive.first_own:
-            self._scaler = None  # The archive has started again.
-        scale = self._scaler.scale if self._scaler else 1.0
+        scale = self._scale
         self._schedule.archive.inherit(profile.slot, profile.lows, profile.highs, scale)
         self._schedule.refresh(survey=True)
         self._history.levels.inherit(profile.half_hour, profile.means, scale)
         self._history.variances.inherit(profile.half_hour, profile.variances, scale * scale)
-        self._scaler = self._scaler or ProfileScaler(self._schedule, self._history, is_down=profile.is_falling)
 
-    def is_anomalous(self, timestamp_s: float, value: float) -> bool:
-        """Learn from a reading, and return whether it starts or continues an anomaly."""
+    def is_anomalous(self, timestamp_s: float, value: float, *, is_faulty: bool) -> bool:
+        """Return whether a reading starts or continues an anomaly. The profile omits a reading that `is_faulty`."""
         history, deviation = self._history, self._deviation
-        history.add(timestamp_s, value, is_surge=deviation is not None and deviation.is_surge)
+        history.add(timestamp_s, value, is_surge=is_faulty or (deviation is not None and deviation.is_surge))
         if value < 0:
             self._lower_bound = -inf
         is_off = self._is_off_schedule()
@@ -151,14 +165,9 @@ class AnomalyTracker:
     def _is_off_schedule(self) -> bool:
         if self._schedule.archive.strays:
             return self._off_schedule.missed_range is not None
-        if self._scaler is not None and self._scaler.update(is_anomalous=self._deviation is not None):
-            if self._scaler.has_estimate:
-                self._off_schedule.accept_level()
-            return False
         is_off = self._detector is None and self._off_schedule.is_off()
         if self._off_schedule.has_returned:
-            self._level.end()
-            self._outage.end()
+            self.end_changes(forgets_level=False)
         return is_off
 
     def _with_range(self, value: float, normal: float, margin: float) -> Reading:

@@ -8,7 +8,7 @@ so that a gradual change does not move its own reference. On the first day, a ba
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from math import isnan, log, nan, sqrt
 from statistics import fmean, median
@@ -161,19 +161,6 @@ class StreamHistory:
         """Remove a fault from the daily profiles."""
         for profile in (self.levels, self.variances):
             profile.forget_since(timestamp_s)
-
-    def convert_inherited(self, convert: Callable[[float], float], noise_factor: float) -> None:
-        """Convert the restored part of the daily profiles, and what that part has predicted so far."""
-        self.levels.convert_inherited(convert)
-        self.variances.convert_inherited(lambda variance: noise_factor**2 * variance)
-        for blocks in (self.blocks, self._pending):
-            blocks[:] = [
-                each._replace(
-                    expected_level=convert(each.expected_level),
-                    expected_variance=noise_factor**2 * each.expected_variance,
-                )
-                for each in blocks
-            ]
 
     def forget_before(self, count: int) -> None:
         """Drop the blocks before a change that has become normal."""

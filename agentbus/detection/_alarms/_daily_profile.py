@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from math import floor, isnan, nan
 from statistics import median
 
@@ -58,9 +58,9 @@ class DailyProfile:
                 self._means[slot % SLOTS] = scale * means[slot - last_slot - 1]
         self._look_up()
 
-    def convert_inherited(self, convert: Callable[[float], float]) -> None:
-        for slot in self._inherited():
-            self._means[slot % SLOTS] = convert(self._means[slot % SLOTS])
+    def scale(self, factor: float) -> None:
+        self._means = array("d", [factor * each for each in self._means])
+        self._count = 0
         self._look_up()
 
     def _inherited(self) -> range:

@@ -11,6 +11,7 @@ from ._model import (
     ENDED,
     FLEET,
     GROWN,
+    LEARNING,
     NODE,
     SCOPES,
     SEVERAL,
@@ -27,6 +28,10 @@ WORSE_AT_START = 4.0
 """The factor for a new alarm, whose severity comes from few readings."""
 WORSE_ELSEWHERE, SEVERE = 4.0, 0.5
 """The factor and the least severity for further nodes, which often just follow the worst node by a few readings."""
+REPLACEMENT_S = 900.0
+"""How long an incident waits for the replacements of its nodes, while other nodes show that the metric is normal."""
+UNDECIDED_S = 86_400.0
+"""How long an incident stays open while no node can tell whether it is over."""
 
 
 def with_reading(incident: IncidentRecord, streams: Mapping[str, StreamState]) -> IncidentRecord:
@@ -116,8 +121,11 @@ class IncidentRules:
             )
         ended = replace(known, revision=known.revision + 1, state=ENDED)
         growth = SCOPES.index(scope) - SCOPES.index(known.scope)
-        if nodes.isdisjoint(known.nodes):
+        if nodes.isdisjoint(known.nodes) and any(_has_recovered(known, streams.get(node)) for node in known.nodes):
             return ended
+        if not nodes:  # The affected nodes have stopped or restarted, which repairs nothing by itself.
+            self._shrunk_at[subject] = shrunk_at
+            return ended if now - shrunk_at >= _patience_s(known, streams) else None
         affected = tuple(sorted(nodes.union(known.nodes)))
         changed = replace(ended, state=known.state, nodes=affected, watchers=max(len(streams), len(affected)))
         if growth > 0:
@@ -138,14 +146,29 @@ class IncidentRules:
         return replace(changed, rise=rise, fall=fall) if has_changed else None
 
 
+def _is_undecided(state: StreamState) -> bool:
+    """A new stream gets a reading when it has found that an open incident does not affect it."""
+    return state.kind == LEARNING and state.reading is None
+
+
+def _has_recovered(known: IncidentRecord, state: StreamState | None) -> bool:
+    return state is not None and state.kind != known.kind and not state.node_failed and not _is_undecided(state)
+
+
+def _patience_s(known: IncidentRecord, streams: Mapping[str, StreamState]) -> float:
+    """Return how long an incident outlasts its nodes."""
+    if known.kind == SILENT and known.reading is None:  # Its nodes had failed, and are forgotten now.
+        return 0.0
+    live = [each for each in streams.values() if not each.node_failed]
+    if not live or any(map(_is_undecided, live)):
+        return UNDECIDED_S
+    has_replacement = any(each.kind == LEARNING for each in live)
+    return 0.0 if has_replacement else REPLACEMENT_S
+
+
 def _has_shrunk(known: IncidentRecord, streams: Mapping[str, StreamState]) -> bool:
     """Return whether recoveries have narrowed the scope. Nodes that join, leave or restart do not narrow it."""
-    # A stream keeps a reading after an alarm, unless it has restarted. A restart does end a silence.
-    recovered = sum(
-        each.kind != known.kind and (each.reading is not None or SILENT in (each.kind, known.kind))
-        for node in known.nodes
-        if (each := streams.get(node))
-    )
+    recovered = sum(_has_recovered(known, streams.get(node)) for node in known.nodes)
     remaining = len(known.nodes) - recovered
     return recovered > 0 and remaining <= (max(2, known.watchers / 2) if known.scope == FLEET else 1)
 

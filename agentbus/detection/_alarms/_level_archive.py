@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from itertools import pairwise
 from math import floor, isnan, nan
 from typing import NamedTuple
@@ -113,9 +113,10 @@ class LevelArchive:
                 self.lows[position] = scale * lows[position + shift]
                 self.highs[position] = scale * highs[position + shift]
 
-    def convert_inherited(self, convert: Callable[[float], float]) -> None:
+    def scale(self, factor: float) -> None:
+        """Multiply the levels before the current slot."""
         for levels in (self.lows, self.highs):
-            levels[: self._inherited] = array("d", map(convert, levels[: self._inherited]))
+            levels[:-1] = array("d", [factor * each for each in levels[:-1]])
 
     @property
     def _inherited(self) -> int:

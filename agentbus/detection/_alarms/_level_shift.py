@@ -84,8 +84,6 @@ class LevelShift:
         self._count = self._quiet_until = 0
         self._timestamp_s = self._interval_s = self._jump_variance = 0.0
         self._recovery_until = 0
-        self._fleet_direction = 0  # 1 or -1 if the stream has started during a rise or a fall of other nodes
-        self._fleet_until = 0  # the last record at which the reverse change is the end of that incident
         self._resolution = inf
         self._jumped_at = -inf  # the number of the last record that revealed a clear jump
         self._shift: OpenShift | None = None
@@ -109,13 +107,6 @@ class LevelShift:
     def expect_recovery(self) -> None:
         """Treat a jump upwards within the next records as the end of an outage that began without a jump."""
         self._recovery_until = self._count + BEFORE
-
-    def note_incident(self, direction: int) -> None:
-        """Note an open incident of the metric. A stream that starts during it learns the faulty level as normal."""
-        if self.is_learning:
-            self._fleet_direction = direction
-        if self.is_learning or self._count < self._fleet_until:
-            self._fleet_until = self._count + NORMAL_RECORDS
 
     def end(self) -> None:
         """End the current change, because the stream is back on its schedule."""
@@ -158,18 +149,13 @@ class LevelShift:
             self._check_range(before, after)
         return self._shift is not None or self._excursion is not None
 
-    def _ends_incident(self, change: float) -> bool:
-        return self._count < self._fleet_until and change * self._fleet_direction < 0
-
     def _is_expected(self, before: float, after: float) -> bool:
-        if self._range.is_recovery(before, after) or self._ends_incident(after - before):
+        if self._range.is_recovery(before, after):
             return True
         return self._schedule is not None and self._schedule.expects_jump(before, after)
 
     def _is_scheduled(self, away: Excursion) -> bool:
-        """Return whether the stream usually goes at least half as far at this time, or recovers."""
-        if self._ends_incident(away.peak - away.low):
-            return True
+        """Return whether the stream usually goes at least half as far at this time."""
         upwards = away.peak > away.high
         halfway = (away.peak + (away.low + away.high) / 2) / 2
         return self._schedule is not None and self._schedule.reaches(halfway, upwards=upwards)

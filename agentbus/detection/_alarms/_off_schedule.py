@@ -31,7 +31,7 @@ class OffPeriod:
     Attributes:
         usual, seen_s: The last usual range that the level was outside, and the time of that reading.
         started_s, records: The start or the last escalation, and the number of readings since then.
-        is_accepted: Whether the level counts as normal, because it has lasted or the process has started with it.
+        is_accepted: Whether the level counts as normal, because it has lasted.
     """
 
     usual: LevelRange
@@ -57,20 +57,6 @@ class OffScheduleDetector:
     def missed_range(self) -> LevelRange | None:
         """The usual range during an anomaly, or else None."""
         return self._period.usual if self._period and not self._period.is_accepted else None
-
-    @property
-    def is_falling(self) -> bool:
-        """Whether a fall has begun within the last few readings."""
-        usual, period = self._schedule.usual, self._period
-        is_new = period is None or (not period.is_accepted and period.records < SLOW_READINGS)
-        return is_new and usual is not None and START_FACTOR * self._schedule.values[-1] < usual.low
-
-    def accept_level(self) -> None:
-        """Count the current level as normal until the stream returns to its usual range."""
-        schedule = self._schedule
-        self._period = None
-        if schedule.usual and self._is_outside(schedule.level, schedule.usual):
-            self._period = OffPeriod(schedule.usual, schedule.timestamp_s, schedule.timestamp_s, is_accepted=True)
 
     def prolong(self) -> None:
         """Restart the time after which the current level becomes normal."""
@@ -118,7 +104,7 @@ class OffScheduleDetector:
         lowest = min(schedule.values)
         if lowest <= START_FACTOR * usual.high or lowest - usual.high < LEAST_RISE * schedule.peak:
             return False
-        factor = max(START_FACTOR * schedule.scale_tolerance(usual.high), schedule.scatter() ** SCATTERS)
+        factor = max(START_FACTOR, schedule.scatter() ** SCATTERS)
         is_clear = lowest > factor * usual.high
         return is_clear and not schedule.reaches((lowest + usual.high) / 2, upwards=True)
 

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from ._stored_profile import verified, with_checksum
 
 PLACES = 1000
-"""This many profiles and the index take less than 8 MiB."""
+"""This many profiles and the index take less than 20 MiB."""
 EXPIRY_S = 21 * 86_400
 ABANDONED_S = 3 * 86_400
 """After this long without a save, even the last profile of a metric gives up its place if the place is needed."""

@@ -1,7 +1,8 @@
 """Restore and save the profiles of a node's streams in the background, so that alarms never wait for storage.
 
-A stream is restored after its first reading, and saved after each hour of readings and at a stop. It is never saved
-before it was restored, because an outage of the storage would otherwise replace three weeks of learning with an hour.
+A stream is restored after its first reading, and saved after each hour of readings, when it has news, and at a stop.
+It is never saved before it was restored, because an outage of the storage would otherwise replace three weeks of
+learning with an hour. A stream that is watched before its first reading gets a preview, to know when readings are due.
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ class TrackedStream:
 
     Attributes:
         must_restore: Whether the stored profiles have yet to be read.
+        has_preview: Whether they were read before the first reading.
         must_erase: Whether `watch` has discarded what may still be stored.
         restored_before: The stream's first slot when it was restored. It changes if a wrong clock is corrected.
         saved_slot: The stream's slot at the last save, or None if it has neither restored nor saved a profile.
@@ -55,6 +57,7 @@ class TrackedStream:
     must_restore: bool
     must_erase: bool = False
     is_watched: bool = True
+    has_preview: bool = False
     restored_before: int | None = None
     saved_slot: int | None = None
     source: ProfilePlace | None = None
@@ -62,7 +65,9 @@ class TrackedStream:
     @property
     def can_restore(self) -> bool:
         archive = self.stream.archive
-        return bool(archive.lows) if self.must_restore else self.restored_before not in (None, archive.first_own)
+        if self.must_restore:
+            return bool(archive.lows) or not self.has_preview
+        return self.restored_before not in (None, archive.first_own)
 
     @property
     def unsaved_slots(self) -> int:
@@ -71,11 +76,15 @@ class TrackedStream:
 
     @property
     def is_worth_saving(self) -> bool:
-        return not self.must_restore and (self.must_erase or self.saved_slot is not None or self.unsaved_slots > 0)
+        return not self.must_restore and (self.must_erase or self.has_profile)
+
+    @property
+    def has_profile(self) -> bool:
+        return self.saved_slot is not None or self.unsaved_slots > 0 or self.stream.has_news
 
     @property
     def is_due(self) -> bool:
-        return self.must_erase or not self.is_watched or self.unsaved_slots >= SAVE_SLOTS
+        return self.must_erase or not self.is_watched or self.unsaved_slots >= SAVE_SLOTS or self.stream.has_news
 
 
 class ProfileStore:
@@ -175,6 +184,9 @@ class ProfileStore:
                 is_own = place == index.own(metric)
                 data = await _read(ctx, bucket, place)
                 if data and (profile := decode_profile(data, place.owner)):
+                    if not tracked.stream.archive.lows:
+                        tracked.stream.preview(profile, ctx.clock())
+                        break
                     tracked.stream.restore(profile)
                     tracked.saved_slot = tracked.stream.archive.first_own
                     tracked.source = None if is_own else place
@@ -183,8 +195,10 @@ class ProfileStore:
                     ctx.log.info("a stored profile is unreadable, and is ignored", metric=metric)
                 if is_own and data is not None:  # Another node's schedule is no substitute for an erased profile.
                     break
-            tracked.must_restore = False
-            tracked.restored_before = tracked.stream.archive.first_own
+            tracked.has_preview = True
+            if tracked.stream.archive.lows:
+                tracked.must_restore = False
+                tracked.restored_before = tracked.stream.archive.first_own
 
         await _for_each(waiting, restore)
 
@@ -202,7 +216,8 @@ class ProfileStore:
 
         async def write(metric: str) -> None:
             tracked = streams[metric]
-            profile = tracked.stream.profile() if tracked.saved_slot is not None or tracked.unsaved_slots else None
+            profile = tracked.stream.profile() if tracked.has_profile else None
+            tracked.stream.has_news = False
             if place := index.own(metric):
                 data = encode_profile(profile, place.owner) if profile else b""
                 await bucket.put(_key(ctx, place), data, ttl_s=EXPIRY_S)

@@ -41,8 +41,6 @@ class StreamSchedule:
         usual: The range of levels around this time of the week, or None in the first week.
         idle_level, busy_level, peak: The levels that the stream exceeds for 85%, for 15% and for 0.5% of the time.
         is_signed: Whether the stream has clearly negative levels, so that ratios mean nothing.
-        measured_up_to: While an inherited archive is being scaled, the highest level at which the scale was measured.
-            `ProfileScaler` sets it.
     """
 
     def __init__(self) -> None:
@@ -56,7 +54,6 @@ class StreamSchedule:
         self.busy_level = 0.0
         self.peak = 0.0
         self.is_signed = False
-        self.measured_up_to: float | None = None
         self._times_s: deque[float] = deque(maxlen=FAST_MEDIAN + 1)
         self._interval_s = 0.0
         self._growth: dict[int, float] = {}  # for each age in WEEKS, the factor by which the stream has grown since
@@ -124,25 +121,7 @@ class StreamSchedule:
             found = self.archive.envelope(age, reach)
             return found.low if found else nan
 
-        return _recurs_daily(lambda age: any(low(age, 1) < low(age + weeks, 0) / 2 for weeks in WEEKS[:2]))
-
-    def typical_ranges(self) -> list[LevelRange]:
-        """Return the typical slots shortly before, at and shortly after this time, or nothing if any is unknown."""
-        typical: list[LevelRange] = []
-        for offset in (self._slots(1), 0, -self._slots(1)):
-            ranges = self._envelopes(WEEKS, 0, offset)
-            # The last days stand in for the first week, and decide between two weeks that disagree.
-            disagree = len(ranges) == 2 and max(ranges).middle > 1.2 * min(ranges).middle
-            if (disagree or not ranges) and len(days := self._envelopes(DAYS, 0, offset)) >= DAYS_IN_A_ROW:
-                ranges.append(_median_range(days))
-            if not ranges:
-                return []
-            typical.append(_median_range(ranges))
-        return typical
-
-    def scale_tolerance(self, level: float) -> float:
-        """Return the factor by which an inherited level may be too low. An idle machine reveals little of its scale."""
-        return 3.0 if self.measured_up_to is not None and level > 5 * self.measured_up_to else 1.0
+        return recurs_daily(lambda age: any(low(age, 1) < low(age + weeks, 0) / 2 for weeks in WEEKS[:2]))
 
     def scatter(self) -> float:
         """Return the factor by which levels like the usual level commonly differ from one week to the next."""
@@ -168,7 +147,7 @@ class StreamSchedule:
         weeks = sum(map(has_occurred, WEEKS))
         if weeks >= WEEKS_OF_THREE:
             return True
-        if not _recurs_daily(has_occurred):
+        if not recurs_daily(has_occurred):
             return False
         # An established behavior that has always skipped this day of the week is not expected today.
         skips_today = not weeks and len(self._envelopes(WEEKS, self._slots(LAG))) >= WEEKS_OF_THREE
@@ -214,9 +193,9 @@ class StreamSchedule:
                 return LevelRange(lows[2], highs[2])  # Two outages that merely overlap are no weekly pause.
         return LevelRange(lows[-2], highs[1])  # the medians of three ranges, or the union of two
 
-    def _envelopes(self, ages: Sequence[int], reach: int, offset: int = 0) -> list[LevelRange]:
+    def _envelopes(self, ages: Sequence[int], reach: int) -> list[LevelRange]:
         envelope, growth = self.archive.envelope, self._growth
-        return [each.scaled(growth.get(age, 1.0)) for age in ages if (each := envelope(age + offset, reach))]
+        return [each.scaled(growth.get(age, 1.0)) for age in ages if (each := envelope(age, reach))]
 
     def _largest_jump(self, age: int, before: float, *, is_rise: bool) -> float:
         """Return the size of the largest jump from the level `before` that an earlier day explains."""
@@ -229,14 +208,12 @@ class StreamSchedule:
         background = median(_moves(self.archive.around(age, 6 * span, 6 * span), span, is_rise=is_rise))
         size = 1.2 * move + max(0.0, move - 2 * background)
         highs = [each.high for each in slots]
-        if move > 5 * background:
-            size *= self.scale_tolerance(move)
         start = min(highs) if is_rise else max(highs)
         is_scalable = start > move / 20 and not self.is_signed
         return size * max(1.0, before / start if is_scalable else self._growth.get(age, 1.0))
 
 
-def _recurs_daily(has_occurred: Callable[[int], bool]) -> bool:
+def recurs_daily(has_occurred: Callable[[int], bool]) -> bool:
     days = list(map(has_occurred, DAYS))
     return all(days[:DAYS_IN_A_ROW]) or sum(days) >= DAYS_OF_A_WEEK
 

@@ -1,24 +1,41 @@
-"""The stored form of what a stream has learned. It has a fixed size, which bounds the storage of a fleet.
+"""The stored form of what a stream has learned. Its size is bounded, which bounds the storage of a fleet.
 
-Each series is stored as an offset, a unit, and a 16-bit float for each slot.
+Each series is stored as an offset, a unit, and a 16-bit float for each slot. Format 2 appends the learned means and the
+open incidents to format 1.
 """
 
 from __future__ import annotations
 
 import struct
+from array import array
 from collections.abc import Sequence
-from math import copysign, frexp, isfinite, isinf, ldexp
+from dataclasses import astuple
+from math import copysign, exp, frexp, isfinite, isinf, isnan, ldexp, log, nan
 from typing import NamedTuple
 from zlib import crc32
 
-from . import _daily_profile, _level_archive
+from google.protobuf.message import DecodeError
 
-FORMAT = 1
-_HEAD = struct.Struct("<BddI??")
+from . import _daily_profile, _level_archive
+from ._codec import Incident, decode_incident, encode_incident
+from ._departure import LearnedMeans, NormalLevel
+from ._model import IncidentRecord
+from ._noise import NoiseModel
+from ._slot_history import SlotSeries, unknown_series
+
+FORMAT = 2
+MAX_INCIDENT_BYTES = 2048
+_HEAD = struct.Struct("<BddI?x")
 _SERIES = [
     struct.Struct(f"<dd{length}e") for length in (2 * _level_archive.SLOTS, _daily_profile.SLOTS, _daily_profile.SLOTS)
 ]
+_FIRST_FORMAT_BYTES = _HEAD.size + sum(each.size for each in _SERIES)
+_SLOT_SERIES = struct.Struct(f"<{_level_archive.SLOTS}H")
+_SCALARS = struct.Struct("<ddQddI" + "dddQ" + "dd")
+_SECOND_FORMAT_BYTES = _FIRST_FORMAT_BYTES + len(SlotSeries._fields) * _SLOT_SERIES.size + _SCALARS.size
 _CHECKSUM_BYTES = 4
+_STEPS = 64
+"""The codes of `_compress` for each factor of e."""
 _LARGEST = 60_000.0
 """Outliers are clipped to this many units, which fit into 16 bits."""
 
@@ -29,8 +46,10 @@ class StreamProfile(NamedTuple):
     Attributes:
         slot, lows, highs: The last slot and the levels of the `LevelArchive`.
         half_hour, means, variances: The last slot and the contents of the two instances of `DailyProfile`.
-        is_falling: Whether an outage had just begun, so that it may not have been reported.
         most_repeats, rests_at_zero: The repetitions that do not mean that the stream is stuck.
+        learned: The normal means. Format 1 has only their history.
+        regularity, longest_gap: How the readings arrive, as `RecordBatcher` and `SilenceDetector` define it.
+        incident: The open incident of the metric, so that it survives a restart of all nodes.
     """
 
     slot: int
@@ -39,25 +58,33 @@ class StreamProfile(NamedTuple):
     half_hour: int
     means: Sequence[float]
     variances: Sequence[float]
-    is_falling: bool
     most_repeats: int = 0
     rests_at_zero: bool = False
+    learned: LearnedMeans | None = None
+    regularity: float = 1.0
+    longest_gap: float = 0.0
+    incident: IncidentRecord | None = None
 
 
 def encode_profile(profile: StreamProfile, owner: bytes) -> bytes:
     """Encode a profile. The checksum includes `owner`, so that no other stream mistakes the profile for its own."""
     repeats = min(profile.most_repeats, 0xFFFF_FFFF)
-    head = _HEAD.pack(FORMAT, profile.slot, profile.half_hour, repeats, profile.rests_at_zero, profile.is_falling)
+    head = _HEAD.pack(FORMAT, profile.slot, profile.half_hour, repeats, profile.rests_at_zero)
     series = ([*profile.lows, *profile.highs], profile.means, profile.variances)
-    return with_checksum(head + b"".join(map(_pack, _SERIES, series, strict=False)), owner)
+    first_part = head + b"".join(map(_pack, _SERIES, series, strict=False))
+    slots, normal, noise = profile.learned or (unknown_series(), NormalLevel(), NoiseModel())
+    scalars = _SCALARS.pack(*astuple(normal), *astuple(noise), profile.regularity, profile.longest_gap)
+    second_part = b"".join(_SLOT_SERIES.pack(*map(_compress, each)) for each in slots) + scalars
+    return with_checksum(first_part + second_part + _encode_incident(profile.incident), owner)
 
 
 def decode_profile(data: bytes, owner: bytes) -> StreamProfile | None:
     """Return None if the data is damaged, has another format, or belongs to another owner."""
     body = verified(data, owner)
-    if len(body) != _HEAD.size + sum(each.size for each in _SERIES) or body[0] != FORMAT:
+    is_first = len(body) == _FIRST_FORMAT_BYTES and body[0] == 1
+    if not is_first and not (len(body) >= _SECOND_FORMAT_BYTES and body[0] == FORMAT):
         return None
-    _, slot, half_hour, repeats, rests_at_zero, is_falling = _HEAD.unpack_from(body)
+    _, slot, half_hour, repeats, rests_at_zero = _HEAD.unpack_from(body)
     position = _HEAD.size
     series: list[list[float]] = []
     for layout in _SERIES:
@@ -68,7 +95,52 @@ def decode_profile(data: bytes, owner: bytes) -> StreamProfile | None:
     if not isfinite(slot + half_hour) or any(map(isinf, levels + means)) or any(each < 0 for each in variances):
         return None
     lows, highs = levels[: _level_archive.SLOTS], levels[_level_archive.SLOTS :]
-    return StreamProfile(int(slot), lows, highs, int(half_hour), means, variances, is_falling, repeats, rests_at_zero)
+    profile = StreamProfile(int(slot), lows, highs, int(half_hour), means, variances, repeats, rests_at_zero)
+    return _with_derived_means(profile) if is_first else _with_second_part(profile, body)
+
+
+def _with_second_part(profile: StreamProfile, body: bytes) -> StreamProfile | None:
+    *starts, end = range(_FIRST_FORMAT_BYTES, _SECOND_FORMAT_BYTES, _SLOT_SERIES.size)
+    slots = SlotSeries(*(array("d", map(_expand, _SLOT_SERIES.unpack_from(body, start))) for start in starts))
+    *scalars, regularity, longest_gap = _SCALARS.unpack_from(body, end)
+    learned = LearnedMeans(slots, NormalLevel(*scalars[:6]), NoiseModel(*scalars[6:]))
+    if not all(map(isfinite, scalars)) or learned.noise.unit <= 0:
+        return None
+    try:
+        incident = decode_incident(Incident.FromString(body[_SECOND_FORMAT_BYTES:]))
+    except DecodeError:
+        return None
+    return profile._replace(learned=learned, regularity=regularity, longest_gap=longest_gap, incident=incident)
+
+
+def _with_derived_means(profile: StreamProfile) -> StreamProfile:
+    """Format 1 has no means, so the middle between the lowest and the highest level of a slot stands in for them."""
+    slots = unknown_series()
+    slots.means[:] = array("d", [max((low + high) / 2, 0.0) for low, high in zip(profile.lows, profile.highs, strict=True)])
+    return profile._replace(learned=LearnedMeans(slots, NormalLevel(), NoiseModel()))
+
+
+def _encode_incident(incident: IncidentRecord | None) -> bytes:
+    """The incident of a large fleet is stored with fewer nodes."""
+    if incident is None:
+        return b""
+    message = encode_incident(incident)
+    while message.ByteSize() > MAX_INCIDENT_BYTES and message.nodes:
+        del message.nodes[len(message.nodes) // 2 :]
+    return message.SerializeToString() if message.nodes else b""
+
+
+def _compress(value: float) -> int:
+    """Return a 16-bit code with a sign and a logarithm, whose error is at most 1%. 0 stands for NaN, and 1 for 0."""
+    if isnan(value) or not value:
+        return int(value == 0)
+    return min(max(round(_STEPS * log(abs(value))) + 0x4000, 2), 0x7FFF) | (0x8000 if value < 0 else 0)
+
+
+def _expand(code: int) -> float:
+    if code < 2:
+        return 0.0 if code else nan
+    return (-1 if code & 0x8000 else 1) * exp(((code & 0x7FFF) - 0x4000) / _STEPS)
 
 
 def with_checksum(body: bytes, owner: bytes = b"") -> bytes:

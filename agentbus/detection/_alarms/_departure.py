@@ -1,0 +1,431 @@
+"""Detect that the mean of a stream is a multiple or a fraction of its normal mean. This module does no I/O.
+
+The normal mean comes from the stored profile, so a new process is judged by what its predecessors have learned. Each
+record adds its evidence to one cumulative sum for each of four possible faults (CUSUM: E. S. Page, Biometrika 41,
+1954). The threshold grows with the logarithm of the rate of records, so all rates have about the same chance of a false
+alarm in a year. The evidence of one record is limited, so that neither a spike nor a heavy tail is enough.
+
+A record is learned only when the sums no longer suspect it. A departure ends when a further sum shows that the stream
+is back. A night without traffic gives no evidence, and therefore ends nothing.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass, replace
+from math import exp, isnan, log, nan, sqrt
+from typing import NamedTuple
+
+from ._level_archive import SLOT_S
+from ._model import Reading
+from ._noise import TINY, NoiseModel
+from ._records import MeanRecord
+from ._slot_history import Expectation, SlotHistory, SlotSeries
+
+RISE, FALL, STANDSTILL = 3.0, 0.25, 0.02
+FACTORS = (STANDSTILL, FALL, RISE, 12.0)
+"""The faults that are looked for, as factors of the normal mean."""
+TOLERANCE, SCATTERS = 1.25, 4.0
+"""The normal range is widened by this factor, or by this many of the stream's usual errors of prediction."""
+YEAR_S = 365 * 86_400
+RECORDS = 5.5
+"""The threshold, divided by the greatest evidence of one record."""
+END_SHARE = 0.8
+"""The threshold for the end of a departure, as a share of the threshold for its start."""
+WARM_UP = 24
+"""The number of records before the first alarm, and the greatest number of records that wait to be learned."""
+NORMAL_S = 86_400.0
+"""A departure that lasts for this long becomes the normal level."""
+SEVERITY_STEP = 2.5
+
+
+@dataclass(slots=True)
+class NormalLevel:
+    """What a stream has learned from its normal records, apart from their history.
+
+    Attributes:
+        mean, readings: The mean of the recent records, and the number of readings behind it.
+        records: The number of all learned records.
+        interval_s: The usual time between two records.
+        scatter: The mean square of the logarithmic distance between a slot and its expected range.
+        nodes: The number of nodes that shared the work at this level, or 0 if that is unknown.
+    """
+
+    mean: float = 0.0
+    readings: float = 0.0
+    records: int = 0
+    interval_s: float = 0.0
+    scatter: float = 0.0
+    nodes: int = 0
+
+
+class LearnedMeans(NamedTuple):
+    """The stored part of a `DepartureDetector`."""
+
+    series: SlotSeries
+    normal: NormalLevel
+    noise: NoiseModel
+
+
+@dataclass(slots=True)
+class Departure:
+    """A time away from the normal range.
+
+    Attributes:
+        level, ratio: The recent mean, and its ratio to the nearest normal mean.
+        severity: The ratio minus 1, or 1 minus its inverse. It changes only in large steps.
+        follows_days: Without an earlier week, whether the stream was like its earlier days when it departed.
+        is_scheduled: Whether earlier days had the same departure.
+        is_confirmed: Whether this process has seen it. Otherwise, it is only known from an incident.
+        doubt: The evidence that the stream is back.
+        age_s, total, expected: The duration, and the sums of the observed and the expected means.
+    """
+
+    is_rise: bool
+    level: float
+    ratio: float
+    follows_days: bool
+    severity: float = 0.0
+    is_scheduled: bool = False
+    is_confirmed: bool = True
+    doubt: float = 0.0
+    age_s: float = 0.0
+    total: float = 0.0
+    expected: float = 0.0
+
+    @property
+    def signed_level(self) -> float:
+        return self.level if self.is_rise else -max(self.level, TINY)
+
+    def rate(self) -> None:
+        severity = self.ratio - 1 if self.is_rise else 1 - 1 / max(self.ratio, STANDSTILL)
+        if not abs(self.severity) / SEVERITY_STEP <= abs(severity) <= abs(self.severity) * SEVERITY_STEP:
+            self.severity = severity
+
+
+class DepartureDetector:
+    """Follows one stream whose values are not negative, from the slot of its first record.
+
+    Attributes:
+        nodes: The number of nodes that watch the metric now, or 0 if that is unknown. The stream sets it.
+        has_returned: Whether the latest record has ended a departure.
+        rescaled_by: The factor by which the latest record has changed the normal level, or else None.
+    """
+
+    def __init__(self, slot: int) -> None:
+        self.history = SlotHistory(slot)
+        self.normal = NormalLevel()
+        self.noise = NoiseModel()
+        self.departure: Departure | None = None
+        self.nodes = 0
+        self.has_returned = False
+        self.rescaled_by: float | None = None
+        self.records = 0  # of this process
+        self._scale = 1.0  # the product of all such factors
+        self._sums = [0.0] * len(FACTORS)
+        self._pending: deque[MeanRecord] = deque()  # the records that are not learned yet
+        self._latest: MeanRecord | None = None
+        self._learned: MeanRecord | None = None
+        self._shares: list[float] = []  # the ratios to the normal mean since the number of nodes has changed
+        self._shared_by = 0  # the number of nodes during those ratios
+        self._unshared_mean = 0.0  # the normal mean before that change
+        self._weekly: Expectation | None = None  # This and the next two fields belong to the current slot.
+        self._all_days: Expectation | None = None
+        self._most_days: Expectation | None = None
+
+    @property
+    def is_learning(self) -> bool:
+        return self.normal.records < WARM_UP
+
+    @property
+    def knows_week(self) -> bool:
+        return self._weekly is not None
+
+    @property
+    def share(self) -> float:
+        """The factor by which a count changes if today's nodes share the same work."""
+        return self.normal.nodes / self.nodes if self.normal.nodes and self.nodes else 1.0
+
+    @property
+    def alarm(self) -> Departure | None:
+        found = self.departure
+        return found if found and found.is_confirmed and not found.is_scheduled else None
+
+    def learned(self) -> LearnedMeans:
+        return LearnedMeans(self.history.series, self.normal, self.noise)
+
+    def restore(self, last_slot: int, stored: LearnedMeans) -> None:
+        """Adopt a profile for the time before the first record. A later call must pass a newer save of it."""
+        self.history.inherit(last_slot, stored.series, self._scale)
+        if self.records < WARM_UP <= stored.normal.records:
+            self.normal = replace(stored.normal)
+            self.noise = replace(stored.noise)
+        self._look_up()
+        if self.departure is None and not self.is_learning and self.records < WARM_UP:
+            self._sums = [0.0] * len(FACTORS)
+            for record in self._pending:
+                self._accumulate(record)
+
+    def suspect(self, reading: Reading, age_s: float) -> bool:
+        """Continue the departure of an open incident, if the records confirm it. Return whether it is large enough."""
+        usual = (reading.usual_low + reading.usual_high) / 2
+        if min(reading) < 0 or usual / 2 < reading.value < 2 * usual:
+            return False
+        if self.is_learning:
+            self.normal = NormalLevel(usual, WARM_UP, WARM_UP, self.normal.interval_s)
+            self.noise.recent = 0.25  # a guess, which the first normal record replaces
+        if self.departure is None:
+            self._depart(reading.value, is_rise=reading.value > usual)
+        if self.departure is not None and self.records < WARM_UP:
+            self.departure.is_confirmed = False
+            self.departure.is_scheduled = False
+            self.departure.doubt = END_SHARE * self._threshold / 2
+            self.departure.age_s = age_s
+        return True
+
+    def add(self, record: MeanRecord, *, may_start: bool) -> None:
+        """Judge a record. Without `may_start`, only a standstill starts a departure before the week is known."""
+        self.has_returned = False
+        self.rescaled_by = None
+        self.records += 1
+        elapsed_s = self._advance(record)
+        if self.departure is not None:
+            self._follow(self.departure, record, elapsed_s)
+            return
+        self._pending.append(record)
+        if self.is_learning:
+            if len(self._pending) >= WARM_UP:
+                self._warm_up()
+            return
+        self._accumulate(record)
+        strongest = max(self._sums)
+        if strongest >= self._threshold:
+            factor = FACTORS[self._sums.index(strongest)]
+            if may_start or self.knows_week or (factor == STANDSTILL and self._most_days):
+                latest = list(self._pending)[-int(RECORDS) :]
+                level = sum(each.mean * each.readings for each in latest) / sum(each.readings for each in latest)
+                self._depart(level, is_rise=factor > 1)
+                return
+            self._sums = [min(each, self._threshold) for each in self._sums]
+        while len(self._pending) > (WARM_UP if 0 < strongest < self._threshold else 0):
+            self._learn(self._pending.popleft())
+
+    def relearn_mean(self) -> None:
+        """Forget the recent mean, because it was learned during a fault."""
+        self.normal.records = 0
+        self._pending.clear()
+        self._sums = [0.0] * len(FACTORS)
+
+    def discard_means(self) -> None:
+        """Keep a stream from departing. Its history still counts the readings."""
+        self.departure = None
+        self._sums = [0.0] * len(FACTORS)
+
+    def reading(self, value: float) -> Reading:
+        """Return a value with the range of normal means."""
+        expected = self._expectation()
+        return Reading(value, expected.low / self._tolerance, self._upper_bound(expected))
+
+    @property
+    def _threshold(self) -> float:
+        return log(YEAR_S / min(max(self.normal.interval_s, 1.0), SLOT_S))
+
+    @property
+    def _tolerance(self) -> float:
+        return max(TOLERANCE, exp(SCATTERS * sqrt(self.normal.scatter)))
+
+    def _advance(self, record: MeanRecord) -> float:
+        """Move to the time of a record, and return the time since the previous record."""
+        history, normal, latest = self.history, self.normal, self._latest
+        elapsed_s = abs(record.timestamp_s - latest.timestamp_s) if latest else 0.0
+        if latest:
+            self.noise.note_step(latest, record)
+            step_s = min(elapsed_s, 5 * normal.interval_s or elapsed_s)  # A night without readings is no interval.
+            normal.interval_s += (step_s - normal.interval_s) / min(max(self.records - 1, normal.records), WARM_UP)
+        self._latest = record
+        if (slot := int(record.timestamp_s // SLOT_S)) > history.slot:
+            self._learn_scatter()
+            history.move_to(slot)
+            self._look_up()
+        history.series.counts[-1] += record.readings
+        return elapsed_s
+
+    def _look_up(self) -> None:
+        history, interval_s = self.history, self.normal.interval_s
+        self._weekly = history.weekly(interval_s, self.noise)
+        if self._weekly is None:
+            self._most_days = history.daily(interval_s, self.noise, most_days=True)
+            self._all_days = history.daily(interval_s, self.noise, most_days=False) or history.today(self.noise)
+
+    def _expectation(self) -> Expectation:
+        normal, departure = self.normal, self.departure
+        expected = Expectation(normal.mean, normal.mean, normal.mean, max(normal.readings, 1.0))
+        if self._weekly:
+            expected = self._weekly
+        elif departure and departure.follows_days and self._most_days:
+            expected = self._most_days
+        elif self._all_days and not departure:  # Today may be the first day of its kind.
+            low, high, _, readings = self._all_days
+            expected = Expectation(min(low, normal.mean), max(high, normal.mean), normal.mean, readings)
+        if (share := self.share) != 1:
+            expected = expected._replace(low=min(1.0, share) * expected.low, high=max(1.0, share) * expected.high)
+        return expected
+
+    def _margin(self, level: float, expected: Expectation) -> float:
+        """Return the uncertainty of an expected mean. Even an event that has never occurred has some chance."""
+        return 2 * (self.noise.error(level, expected.readings) + self.noise.unit / expected.readings)
+
+    def _upper_bound(self, expected: Expectation) -> float:
+        return max(self._tolerance * expected.high, expected.high + self._margin(expected.high, expected))
+
+    def _evidence(self, record: MeanRecord, factor: float, expected: Expectation) -> float:
+        if factor > 1:
+            bound = self._upper_bound(expected)
+            return self.noise.evidence(record, max(factor * expected.high, factor / 1.5 * bound), bound)
+        bound = min(expected.low / self._tolerance, expected.low - self._margin(expected.low, expected) / 2)
+        if bound <= TINY:
+            return -0.1  # Nothing can fall, and the earlier evidence fades.
+        return self.noise.evidence(record, min(factor * expected.low, 2 * factor * bound), bound)
+
+    def _limited(self, evidence: float) -> float:
+        limit = self._threshold / RECORDS
+        return min(max(evidence, -2 * limit), limit)
+
+    def _accumulate(self, record: MeanRecord) -> None:
+        expected = self._expectation()
+        self._sums = [
+            max(0.0, total + self._limited(self._evidence(record, factor, expected)))
+            for total, factor in zip(self._sums, FACTORS, strict=True)
+        ]
+
+    def _depart(self, level: float, *, is_rise: bool) -> None:
+        days, mean = self._most_days, self.normal.mean
+        follows_days = days is not None and days.low / 2 <= mean <= 2 * days.high
+        self.departure = departure = Departure(is_rise, level, 1.0, follows_days)
+        departure.ratio = self._ratio(level, is_rise=is_rise)
+        departure.rate()
+        departure.is_scheduled = self._is_scheduled(departure)
+        while self._pending:
+            self._note_departed(departure, self._pending.popleft())
+        self._sums = [0.0] * len(FACTORS)
+        self._learned = None
+
+    def _ratio(self, level: float, *, is_rise: bool) -> float:
+        expected = self._expectation()
+        return level / max(expected.high + self._margin(expected.high, expected) if is_rise else expected.low, TINY)
+
+    def _follow(self, departure: Departure, record: MeanRecord, elapsed_s: float) -> None:
+        expected = self._expectation()
+        evidence = self._evidence_of_return(departure, record, expected)
+        departure.doubt = max(0.0, departure.doubt + self._limited(evidence))
+        departure.is_confirmed |= not departure.doubt
+        if departure.doubt >= END_SHARE * self._threshold:
+            self.departure = None
+            self.has_returned = True
+            return
+        if evidence < 0:
+            weight = 1 / 3 if evidence < -1 else 1 / 12
+            departure.level += weight * (record.mean - departure.level)
+            departure.ratio += weight * (self._ratio(record.mean, is_rise=departure.is_rise) - departure.ratio)
+            departure.rate()
+            departure.total += record.mean
+            departure.expected += expected.typical
+        if evidence < 0 and departure.is_scheduled and not self._is_scheduled(departure):
+            departure.is_scheduled = False
+        self._note_departed(departure, record)
+        departure.age_s += min(elapsed_s, 5 * self.normal.interval_s) if evidence else 0.0
+        if departure.age_s >= NORMAL_S and departure.is_confirmed and not departure.doubt:
+            self._accept(departure)
+
+    def _is_scheduled(self, departure: Departure) -> bool:
+        return self.history.is_scheduled(departure.signed_level, self.normal.interval_s)
+
+    def _evidence_of_return(self, departure: Departure, record: MeanRecord, expected: Expectation) -> float:
+        """Compare the best explanations with and without the fault. Near a scheduled jump, both may fit."""
+        normal = min(max(record.mean, expected.low), expected.high)
+        if departure.is_rise:
+            least = max(expected.low, self._margin(expected.low, expected))
+            faulty = max(record.mean, max(RISE, departure.ratio / 2) * least)
+        else:
+            faulty = min(record.mean, min(1.2 * FALL, max(2 * departure.ratio, STANDSTILL)) * expected.high)
+        evidence = self.noise.evidence(record, normal, faulty)
+        if (record.mean < normal) if departure.is_rise else (record.mean > normal):
+            evidence = max(evidence, 0.0)
+        still = self._evidence(record, RISE if departure.is_rise else FALL, expected)
+        return min(evidence, -still) if still > 0 else evidence
+
+    def _note_departed(self, departure: Departure, record: MeanRecord) -> None:
+        history = self.history
+        if not departure.is_confirmed:
+            return
+        history.series.departures[-1] = departure.signed_level
+        if departure.is_scheduled or not (self._weekly or self._most_days):  # The first day defines the cycle.
+            history.learn(record.timestamp_s, record.mean, record.readings)
+        elif self._weekly and record.timestamp_s >= history.slot * SLOT_S:
+            history.learn(record.timestamp_s, self._weekly.typical, record.readings)
+
+    def _accept(self, departure: Departure) -> None:
+        """Make a lasting departure the normal level, with the old shape if there was any."""
+        self.departure = None
+        if 1e-3 * departure.expected < departure.total < 1e3 * departure.expected:
+            self._rescale(departure.total / departure.expected)
+        else:
+            self._rescale(nan)
+        self.normal.mean = departure.level
+        self.normal.nodes = self.nodes
+
+    def _rescale(self, factor: float) -> None:
+        self.history.scale(factor)
+        self._scale *= factor
+        self.rescaled_by = factor
+        self._look_up()
+
+    def _warm_up(self) -> None:
+        readings = sum(each.readings for each in self._pending)
+        self.normal.mean = sum(each.mean * each.readings for each in self._pending) / readings
+        self.normal.readings = readings
+        while self._pending:
+            self._learn(self._pending.popleft())
+
+    def _learn(self, record: MeanRecord) -> None:
+        normal, previous = self.normal, self._learned or record
+        expected = self._expectation()
+        # One extreme reading must not move a mean far.
+        usual = max(previous.mean, normal.mean, expected.high)
+        limit = 2 * usual + 6 * self.noise.error(usual, record.readings) + 3 * self.noise.unit
+        self._learned = record
+        mean = min(record.mean, limit)
+        if previous is not record:
+            self.noise.learn(previous, record, max(normal.mean, min(max(mean, expected.low), expected.high)))
+        self.history.learn(record.timestamp_s, mean, record.readings)
+        memory = 60 if normal.interval_s < 60 else 12
+        normal.readings += record.readings - normal.readings / memory
+        normal.mean += (mean - normal.mean) * record.readings / normal.readings
+        normal.records += 1
+        self._learn_share(mean)
+
+    def _learn_share(self, mean: float) -> None:
+        """After the number of nodes has changed, find out whether the metric is a share of a total, as a count is."""
+        share, usual = self.share, self._weekly.typical if self._weekly else self._unshared_mean or self.normal.mean
+        if share == 1 or self.nodes != self._shared_by:
+            self._shares.clear()
+            self._shared_by = self.nodes
+            self.normal.nodes = self.normal.nodes or self.nodes
+            self._unshared_mean = self.normal.mean if share == 1 else usual
+        elif usual > TINY:
+            self._shares.append(mean / usual)
+        if len(self._shares) >= WARM_UP // 2:
+            measured = sum(self._shares) / len(self._shares)
+            self.normal.nodes = self.nodes
+            if (measured > sqrt(share)) == (share > 1):
+                self.normal.mean = share * usual
+                self._rescale(share)
+
+    def _learn_scatter(self) -> None:
+        expected, mean = self._weekly or self._most_days and self._expectation(), self.history.series.means[-1]
+        if not expected or self.departure or isnan(mean):
+            return
+        nearest = min(max(mean, expected.low), expected.high)
+        error = 2 * self.noise.error(max(mean, nearest), max(1.0, self.history.series.counts[-1]))
+        distance = log((max(mean, nearest) + TINY) / (min(mean, nearest) + error + TINY))
+        self.normal.scatter += (min(max(distance, 0.0), 1.0) ** 2 - self.normal.scatter) / 200
