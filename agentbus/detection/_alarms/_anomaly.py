@@ -1,6 +1,6 @@
 """Combine the detectors of one stream, and measure its anomalies. This module does no I/O.
 
-By default, an anomaly is a level shift or an outage that is not scheduled, or a level that is far from the schedule.
+By default, an anomaly is a level shift or an outage that is not scheduled, or an idle level at a time of work.
 
 If the user has chosen a detector, only that detector starts an anomaly. Such a detector soon gets used to a new level,
 so the anomaly continues until the level has returned. It may also notice a gradual change before the level has clearly

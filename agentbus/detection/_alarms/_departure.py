@@ -16,10 +16,11 @@ from dataclasses import dataclass, replace
 from math import exp, isnan, log, nan, sqrt
 from typing import NamedTuple
 
+from ._departure_state import Departure
 from ._level_archive import SLOT_S
 from ._model import Reading
 from ._noise import TINY, NoiseModel
-from ._records import MeanRecord
+from ._records import BATCH_S, MeanRecord
 from ._slot_history import Expectation, SlotHistory, SlotSeries
 
 RISE, FALL, STANDSTILL = 3.0, 0.25, 0.02
@@ -33,10 +34,11 @@ RECORDS = 5.5
 END_SHARE = 0.8
 """The threshold for the end of a departure, as a share of the threshold for its start."""
 WARM_UP = 24
-"""The number of records before the first alarm, and the greatest number of records that wait to be learned."""
+"""The number of records before the first alarm."""
 NORMAL_S = 86_400.0
 """A departure that lasts for this long becomes the normal level."""
-SEVERITY_STEP = 2.5
+RARE = 0.2
+"""Events that occur in less than this share of the readings, such as failures, are welcome to become rarer."""
 
 
 @dataclass(slots=True)
@@ -67,47 +69,12 @@ class LearnedMeans(NamedTuple):
     noise: NoiseModel
 
 
-@dataclass(slots=True)
-class Departure:
-    """A time away from the normal range.
-
-    Attributes:
-        level, ratio: The recent mean, and its ratio to the nearest normal mean.
-        severity: The ratio minus 1, or 1 minus its inverse. It changes only in large steps.
-        follows_days: Without an earlier week, whether the stream was like its earlier days when it departed.
-        is_scheduled: Whether earlier days had the same departure.
-        is_confirmed: Whether this process has seen it. Otherwise, it is only known from an incident.
-        doubt: The evidence that the stream is back.
-        age_s, total, expected: The duration, and the sums of the observed and the expected means.
-    """
-
-    is_rise: bool
-    level: float
-    ratio: float
-    follows_days: bool
-    severity: float = 0.0
-    is_scheduled: bool = False
-    is_confirmed: bool = True
-    doubt: float = 0.0
-    age_s: float = 0.0
-    total: float = 0.0
-    expected: float = 0.0
-
-    @property
-    def signed_level(self) -> float:
-        return self.level if self.is_rise else -max(self.level, TINY)
-
-    def rate(self) -> None:
-        severity = self.ratio - 1 if self.is_rise else 1 - 1 / max(self.ratio, STANDSTILL)
-        if not abs(self.severity) / SEVERITY_STEP <= abs(severity) <= abs(self.severity) * SEVERITY_STEP:
-            self.severity = severity
-
-
 class DepartureDetector:
     """Follows one stream whose values are not negative, from the slot of its first record.
 
     Attributes:
         nodes: The number of nodes that watch the metric now, or 0 if that is unknown. The stream sets it.
+        has_outcomes: Whether each reading belongs to a request, and so is no count. The stream sets it.
         has_returned: Whether the latest record has ended a departure.
         rescaled_by: The factor by which the latest record has changed the normal level, or else None.
     """
@@ -118,6 +85,7 @@ class DepartureDetector:
         self.noise = NoiseModel()
         self.departure: Departure | None = None
         self.nodes = 0
+        self.has_outcomes = False
         self.has_returned = False
         self.rescaled_by: float | None = None
         self.records = 0  # of this process
@@ -207,7 +175,7 @@ class DepartureDetector:
                 self._depart(level, is_rise=factor > 1)
                 return
             self._sums = [min(each, self._threshold) for each in self._sums]
-        while len(self._pending) > (WARM_UP if 0 < strongest < self._threshold else 0):
+        while len(self._pending) > (self._patience if 0 < strongest < self._threshold else 0):
             self._learn(self._pending.popleft())
 
     def relearn_mean(self) -> None:
@@ -229,6 +197,12 @@ class DepartureDetector:
     @property
     def _threshold(self) -> float:
         return log(YEAR_S / min(max(self.normal.interval_s, 1.0), SLOT_S))
+
+    @property
+    def _patience(self) -> float:
+        """The number of suspect records that wait to be learned. Rare events need many records to show a change."""
+        normal = self.normal
+        return max(WARM_UP, min(40 * self.noise.unit / max(normal.mean, TINY), 3600 / max(normal.interval_s, BATCH_S)))
 
     @property
     def _tolerance(self) -> float:
@@ -283,7 +257,8 @@ class DepartureDetector:
             bound = self._upper_bound(expected)
             return self.noise.evidence(record, max(factor * expected.high, factor / 1.5 * bound), bound)
         bound = min(expected.low / self._tolerance, expected.low - self._margin(expected.low, expected) / 2)
-        if bound <= TINY:
+        is_rare = (self.has_outcomes or record.readings > 1) and expected.high < RARE * self.noise.unit
+        if bound <= TINY or is_rare:
             return -0.1  # Nothing can fall, and the earlier evidence fades.
         return self.noise.evidence(record, min(factor * expected.low, 2 * factor * bound), bound)
 
@@ -302,8 +277,7 @@ class DepartureDetector:
         days, mean = self._most_days, self.normal.mean
         follows_days = days is not None and days.low / 2 <= mean <= 2 * days.high
         self.departure = departure = Departure(is_rise, level, 1.0, follows_days)
-        departure.ratio = self._ratio(level, is_rise=is_rise)
-        departure.rate()
+        departure.start(self._ratio(level, is_rise=is_rise))
         departure.is_scheduled = self._is_scheduled(departure)
         while self._pending:
             self._note_departed(departure, self._pending.popleft())
@@ -323,13 +297,8 @@ class DepartureDetector:
             self.departure = None
             self.has_returned = True
             return
-        if evidence < 0:
-            weight = 1 / 3 if evidence < -1 else 1 / 12
-            departure.level += weight * (record.mean - departure.level)
-            departure.ratio += weight * (self._ratio(record.mean, is_rise=departure.is_rise) - departure.ratio)
-            departure.rate()
-            departure.total += record.mean
-            departure.expected += expected.typical
+        if evidence:
+            departure.add(record, self._ratio(record.mean, is_rise=departure.is_rise), expected.typical)
         if evidence < 0 and departure.is_scheduled and not self._is_scheduled(departure):
             departure.is_scheduled = False
         self._note_departed(departure, record)

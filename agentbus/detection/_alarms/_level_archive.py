@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Sequence
-from itertools import pairwise
 from math import floor, isnan, nan
 from typing import NamedTuple
 
@@ -13,7 +12,6 @@ DAY = 72
 WEEK = 7 * DAY
 SLOTS = 3 * WEEK + DAY // 3
 """The extra hours hold the approach to the current time of day, three weeks ago."""
-LONGEST_DIP = DAY // 6
 STRAY_READINGS, STRAY_SLOTS = 3, 3
 """A leap in time counts after this many readings. If it erases the archive, they must also span this many slots."""
 
@@ -21,10 +19,6 @@ STRAY_READINGS, STRAY_SLOTS = 3, 3
 class LevelRange(NamedTuple):
     low: float
     high: float
-
-    @property
-    def middle(self) -> float:
-        return (self.low + self.high) / 2
 
     def nearest(self, level: float) -> float:
         return min(max(level, self.low), self.high)
@@ -95,11 +89,6 @@ class LevelArchive:
         part = _positions(age, reach, reach)
         lows = self.lows[part]
         return LevelRange(min(lows), max(self.highs[part])) if lows and not isnan(sum(lows)) else None
-
-    def dip_start(self, age: int, reach: int, limit: float) -> int:
-        """Return how many slots before an earlier slot the level fell below a limit, at most `LONGEST_DIP`."""
-        is_low = [each < limit for each in reversed(self.lows[_positions(age, LONGEST_DIP, reach)])]
-        return next((at for at, pair in enumerate(pairwise(is_low)) if pair == (True, False)), len(is_low) - 1) - reach
 
     def middles(self, step: int = 1) -> list[float]:
         """Return the middle of every `step`-th slot, newest first."""

@@ -28,13 +28,13 @@ class NoiseModel:
     Attributes:
         unit: The smallest step of the sum of a record, up to 1. It is close to 0 unless the stream counts something.
         recent, long: The estimates of the dispersion.
-        samples: The number of records from which they were learned.
+        samples: The total weight of the records from which they were learned.
     """
 
     unit: float = 1.0
     recent: float = 0.0
     long: float = 0.0
-    samples: int = 0
+    samples: float = 0.0
 
     @property
     def dispersion(self) -> float:
@@ -56,12 +56,13 @@ class NoiseModel:
         squared = ((record.mean - previous.mean) / level) ** 2
         squared -= self.unit / level * (1 / previous.readings + 1 / record.readings)
         sample = squared / sum(1 / min(each.readings, MAX_READINGS) for each in (previous, record))
-        self.samples += 1
+        # Rare events say little about the dispersion, because their own randomness is much larger.
+        weight = (level / (level + self.unit / min(previous.readings, record.readings))) ** 2
+        self.samples += weight
         # A scheduled jump is no noise.
-        limit = 25 * (self.dispersion + self.unit / level) if self.samples > RECENT else RECENT
-        sample = min(sample, limit)
-        self.recent = max(-1.0, self.recent + (sample - self.recent) / min(self.samples, RECENT))
-        self.long = max(-1.0, self.long + (sample - self.long) / min(self.samples, LONG))
+        sample = min(sample, 25 * (self.dispersion + self.unit / level) + (RECENT if self.samples < RECENT else 0))
+        self.recent = max(-1.0, self.recent + weight * (sample - self.recent) / min(max(self.samples, 8), RECENT))
+        self.long = max(-1.0, self.long + weight * (sample - self.long) / min(max(self.samples, 8), LONG))
 
     def error(self, level: float, readings: float) -> float:
         """Return the standard error of a mean of this many readings."""

@@ -1,25 +1,20 @@
-"""Detect that a stream is far from its usual level for the time of the week. This module does no I/O.
+"""Detect that a stream stays idle at a time of the week at which it usually works. This module does no I/O.
 
-The other detectors need a change, and many readings before it. This detector needs only the schedule, so it also finds
-a machine that does not start its shift, and an outage just after a deployment or a scheduled jump.
+The `DepartureDetector` compares ratios, which do not suit a quantity with a large offset, such as a temperature.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
+from ._departure import FALL
 from ._level_archive import SLOT_S, LevelRange
 from ._level_shift import has_become_normal
-from ._schedule import StreamSchedule
+from ._schedule import FAST_MEDIAN, StreamSchedule
 
-START_FACTOR, END_FACTOR = 2.0, 1.5
-"""The factors between the level and the usual range at which an anomaly starts and ends."""
 SCATTERS = 3.5
 """On a stream whose weeks differ, the start needs the common difference to this power."""
-SLOW_READINGS, FAST_READINGS = 4, 6
-"""The consecutive readings that start a fall on a slow and on a fast stream. A rise needs all of the latest seven."""
-LEAST_FALL, LEAST_RISE = 0.1, 0.25
-"""The smallest changes, as shares of the busy level and of the peak. The ratios of an idle stream are mere noise."""
+RETURN_READINGS = 4
 EDGE_S = 4 * SLOT_S
 """Around a scheduled jump, the usual range is so wide for this long that it can include a faulty level."""
 
@@ -68,7 +63,7 @@ class OffScheduleDetector:
         """Check the schedule after each new reading."""
         schedule, period = self._schedule, self._period
         usual, now_s = schedule.usual, schedule.timestamp_s
-        outside = usual if usual and self._is_outside(schedule.level, usual) else None
+        outside = usual if usual and self._is_idle(schedule.level, usual) else None
         self.has_returned = False
         if period is None:
             if outside and self._is_far(outside):
@@ -86,36 +81,16 @@ class OffScheduleDetector:
         return not period.is_accepted
 
     def _is_back(self, period: OffPeriod) -> bool:
-        latest = list(self._schedule.values)[-SLOW_READINGS:]
-        return not period.is_accepted and not any(self._is_outside(each, period.usual) for each in latest)
-
-    def _is_far_below(self, usual: LevelRange) -> bool:
-        schedule = self._schedule
-        highest = max(0.0, *list(schedule.values)[-(SLOW_READINGS if schedule.is_slow else FAST_READINGS) :])
-        if schedule.is_slow and len(schedule.values) == schedule.values.maxlen:  # Short jobs may interrupt the outage.
-            highest = min(highest, max(0.0, sorted(schedule.values)[-3]))
-        if START_FACTOR * highest >= usual.low or usual.low - highest < LEAST_FALL * schedule.busy_level:
-            return False
-        is_clear = max(highest, usual.low / 10) * schedule.scatter() ** SCATTERS < usual.low
-        return is_clear and not schedule.has_ceased()
-
-    def _is_far_above(self, usual: LevelRange) -> bool:
-        schedule = self._schedule
-        lowest = min(schedule.values)
-        if lowest <= START_FACTOR * usual.high or lowest - usual.high < LEAST_RISE * schedule.peak:
-            return False
-        factor = max(START_FACTOR, schedule.scatter() ** SCATTERS)
-        is_clear = lowest > factor * usual.high
-        return is_clear and not schedule.reaches((lowest + usual.high) / 2, upwards=True)
+        latest = list(self._schedule.values)[-RETURN_READINGS:]
+        return not period.is_accepted and not any(self._is_idle(each, period.usual) for each in latest)
 
     def _is_far(self, usual: LevelRange) -> bool:
-        schedule = self._schedule
-        if not schedule.is_signed and (self._is_far_below(usual) or self._is_far_above(usual)):
-            return True
-        if not all(self._is_idle(each, usual) for each in schedule.values):
+        schedule, idle = self._schedule, self._schedule.idle_level
+        if len(schedule.values) < FAST_MEDIAN or not all(self._is_idle(each, usual) for each in schedule.values):
             return False
-        idle = schedule.idle_level
-        is_clear = schedule.is_signed or max(idle, usual.low / 10) * schedule.scatter() ** SCATTERS < usual.low
+        if not schedule.is_signed and idle < FALL * usual.low:
+            return False
+        is_clear = schedule.is_signed or idle * schedule.scatter() ** SCATTERS < usual.low
         return is_clear and not schedule.reaches((idle + usual.low) / 2, upwards=False)
 
     def _is_idle(self, level: float, usual: LevelRange) -> bool:
@@ -123,7 +98,3 @@ class OffScheduleDetector:
         idle = self._schedule.idle_level
         work = usual.low - idle
         return abs(level - idle) < work / 4 and work > max(3 * (usual.high - usual.low), abs(idle) / 4)
-
-    def _is_outside(self, level: float, usual: LevelRange) -> bool:
-        is_other_level = END_FACTOR * max(level, 0.0) < usual.low or level > END_FACTOR * usual.high
-        return (is_other_level and not self._schedule.is_signed) or self._is_idle(level, usual)

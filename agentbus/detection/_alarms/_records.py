@@ -46,7 +46,11 @@ class RecordBatcher:
 
     @property
     def is_periodic(self) -> bool:
-        return self.regularity > 0.55 and not self.is_noisy
+        return self.is_regular and not self.is_noisy
+
+    @property
+    def is_regular(self) -> bool:
+        return self.regularity > 0.55
 
     def inherit(self, regularity: float) -> None:
         if self._seen < MEMORY:

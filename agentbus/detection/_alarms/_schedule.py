@@ -15,7 +15,7 @@ from itertools import pairwise
 from math import ceil, exp, isnan, log, nan
 from statistics import median, median_low
 
-from ._level_archive import DAY, LONGEST_DIP, SLOT_S, WEEK, LevelArchive, LevelRange
+from ._level_archive import DAY, SLOT_S, WEEK, LevelArchive, LevelRange
 
 DAYS = range(DAY, WEEK + 1, DAY)
 WEEKS = range(WEEK, 3 * WEEK + 1, WEEK)
@@ -39,7 +39,7 @@ class StreamSchedule:
         values: The latest readings.
         level: Their median.
         usual: The range of levels around this time of the week, or None in the first week.
-        idle_level, busy_level, peak: The levels that the stream exceeds for 85%, for 15% and for 0.5% of the time.
+        idle_level: The level that the stream exceeds for 85% of the time.
         is_signed: Whether the stream has clearly negative levels, so that ratios mean nothing.
     """
 
@@ -51,8 +51,6 @@ class StreamSchedule:
         self.is_slow = False
         self.usual: LevelRange | None = None
         self.idle_level = 0.0
-        self.busy_level = 0.0
-        self.peak = 0.0
         self.is_signed = False
         self._times_s: deque[float] = deque(maxlen=FAST_MEDIAN + 1)
         self._interval_s = 0.0
@@ -114,15 +112,6 @@ class StreamSchedule:
             self._rests = self._recurs(has_rested)
         return self._rests
 
-    def has_ceased(self) -> bool:
-        """Return whether several recent days lacked the activity that the earlier weeks had at this time."""
-
-        def low(age: int, reach: int) -> float:
-            found = self.archive.envelope(age, reach)
-            return found.low if found else nan
-
-        return recurs_daily(lambda age: any(low(age, 1) < low(age + weeks, 0) / 2 for weeks in WEEKS[:2]))
-
     def scatter(self) -> float:
         """Return the factor by which levels like the usual level commonly differ from one week to the next."""
         if self._scatter is None:
@@ -164,9 +153,7 @@ class StreamSchedule:
         known = sorted(each for each in middles if not isnan(each))
         outliers = len(known) // 200
         self.idle_level = known[len(known) * 15 // 100]
-        self.busy_level = known[len(known) * 85 // 100]
-        self.peak = known[-1 - outliers]
-        self.is_signed = known[outliers] < -0.05 * self.peak
+        self.is_signed = known[outliers] < -0.05 * known[-1 - outliers]
         self._growth = {}
         for age in () if self.is_signed else WEEKS:
             pairs = zip(middles[: WEEK // SURVEY_STEP], middles[age // SURVEY_STEP :], strict=False)
@@ -183,14 +170,6 @@ class StreamSchedule:
         if len(ranges) < 2:
             return None
         lows, highs = sorted([each.low for each in ranges]), sorted([each.high for each in ranges])
-        if len(ranges) == len(WEEKS) and 0 <= lows[1] < (limit := lows[2] / 2):
-            first, second = (
-                self.archive.dip_start(age, reach, limit / self._growth.get(age, 1.0))
-                for age, each in zip(WEEKS, ranges, strict=True)
-                if each.low < limit
-            )
-            if abs(first - second) > reach and max(first, second) < LONGEST_DIP:
-                return LevelRange(lows[2], highs[2])  # Two outages that merely overlap are no weekly pause.
         return LevelRange(lows[-2], highs[1])  # the medians of three ranges, or the union of two
 
     def _envelopes(self, ages: Sequence[int], reach: int) -> list[LevelRange]:

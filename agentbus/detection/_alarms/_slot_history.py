@@ -212,10 +212,7 @@ def _expectation(bounds: list[SlotMean], columns: list[list[SlotMean]], noise: N
     low = min(each.mean + 1.5 * noise.error(min(pooled, each.mean + noise.unit), each.readings) for each in bounds)
     high = max(each.mean - 1.5 * noise.error(max(pooled, each.mean), each.readings) for each in bounds)
     typical = fmean(each.mean for each in columns[len(columns) // 2] or slots)
-    return Expectation(min(low, pooled) if min(bounds).mean > 0 else _sparse_low(low, pooled, slots, noise), max(high, pooled), typical, readings)
-
-
-def _sparse_low(low: float, pooled: float, slots: list[SlotMean], noise: NoiseModel) -> float:
-    """An empty slot is noise if few events were expected in it. Otherwise, the stream usually rests at about this time."""
-    events = pooled * min(each.readings for each in slots) / noise.unit
-    return min(low, pooled) if events < 5 else 0.0
+    # An empty slot is noise only if few events were expected in it.
+    if not min(bounds).mean and pooled * min(each.readings for each in slots) >= 5 * noise.unit:
+        low = 0.0
+    return Expectation(min(low, pooled), max(high, pooled), typical, readings)

@@ -31,7 +31,7 @@ _SERIES = [
 ]
 _FIRST_FORMAT_BYTES = _HEAD.size + sum(each.size for each in _SERIES)
 _SLOT_SERIES = struct.Struct(f"<{_level_archive.SLOTS}H")
-_SCALARS = struct.Struct("<ddQddI" + "dddQ" + "dd")
+_SCALARS = struct.Struct("<ddQddI" + "dddd" + "dd")
 _SECOND_FORMAT_BYTES = _FIRST_FORMAT_BYTES + len(SlotSeries._fields) * _SLOT_SERIES.size + _SCALARS.size
 _CHECKSUM_BYTES = 4
 _STEPS = 64

@@ -230,6 +230,7 @@ class WatchedStream:
             self._normal_rate = None
         departures, was_learning = self._departures, self._departures.is_learning
         departures.nodes = self._nodes
+        departures.has_outcomes = not self._batcher.is_regular
         self._is_signed |= self._schedule.level < -0.05 * departures.normal.mean
         may_start = not self._is_periodic or is_changed or self._anomalies.is_learning
         # The ratios of a signed quantity mean nothing, so only its arrivals are learned.
@@ -243,8 +244,8 @@ class WatchedStream:
             return True
         if departures.rescaled_by is not None:
             self._anomalies.rescale(departures.rescaled_by)
-        elif departures.has_returned and self._began_faulty:
-            self._anomalies.end_changes(forgets_level=True)
+        elif departures.has_returned:
+            self._anomalies.end_changes(forgets_level=self._began_faulty)
             self._began_faulty = False
         else:
             return True
