@@ -129,11 +129,13 @@ def replay(kind: StreamKind, rng: Random) -> Counter[str]:
         middle_s = (each.start_s + each.end_s) // (2 * INTERVAL_S) * INTERVAL_S
         deployments.update([(), (each.start_s,), (middle_s,)][number % 3])
     fleet = WatchingFleet()
+    scales = [rng.lognormvariate(0, 0.08) for _ in range(DAYS + 1)]
     for day in range(DAYS):
-        delay_h, scale = rng.uniform(-1, 1) / 6, rng.lognormvariate(0, 0.08)
+        delay_h = rng.uniform(-1, 1) / 6
         for now in range(day * DAY_S, (day + 1) * DAY_S, INTERVAL_S):
             if now in deployments:
                 fleet.deploy(now)
+            scale = scales[day] + (scales[day + 1] - scales[day]) * (now / DAY_S - day)
             traffic = scale * kind.traffic(day, now % DAY_S / HOUR_S - delay_h)
             factor = next((each.factor for each in outages if each.start_s <= now < each.end_s), 1.0)
             requests = poisson(traffic, rng) if kind.is_per_request and factor else 0

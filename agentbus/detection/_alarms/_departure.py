@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from math import exp, isnan, log, nan, sqrt
 from typing import NamedTuple
 
+from ._bursts import BurstModel
 from ._departure_state import Departure
 from ._level_archive import SLOT_S
 from ._model import Reading
@@ -35,8 +36,12 @@ END_SHARE = 0.8
 """The threshold for the end of a departure, as a share of the threshold for its start."""
 WARM_UP = 24
 """The number of records before the first alarm."""
+BURST_RECORDS = 10
+"""A longer run of unusual records is no burst."""
 NORMAL_S = 86_400.0
 """A departure that lasts for this long becomes the normal level."""
+GUESSED_DISPERSION = 0.25
+"""It applies to a normal mean that is inherited without its noise."""
 RARE = 0.2
 """Events that occur in less than this share of the readings, such as failures, are welcome to become rarer."""
 
@@ -67,6 +72,7 @@ class LearnedMeans(NamedTuple):
     series: SlotSeries
     normal: NormalLevel
     noise: NoiseModel
+    bursts: tuple[BurstModel, BurstModel]
 
 
 class DepartureDetector:
@@ -83,6 +89,7 @@ class DepartureDetector:
         self.history = SlotHistory(slot)
         self.normal = NormalLevel()
         self.noise = NoiseModel()
+        self._bursts = BurstModel(), BurstModel()  # of falls and of rises
         self.departure: Departure | None = None
         self.nodes = 0
         self.has_outcomes = False
@@ -120,7 +127,7 @@ class DepartureDetector:
         return found if found and found.is_confirmed and not found.is_scheduled else None
 
     def learned(self) -> LearnedMeans:
-        return LearnedMeans(self.history.series, self.normal, self.noise)
+        return LearnedMeans(self.history.series, self.normal, self.noise, self._bursts)
 
     def restore(self, last_slot: int, stored: LearnedMeans) -> None:
         """Adopt a profile for the time before the first record. A later call must pass a newer save of it."""
@@ -128,7 +135,11 @@ class DepartureDetector:
         if self.records < WARM_UP <= stored.normal.records:
             self.normal = replace(stored.normal)
             self.noise = replace(stored.noise)
+            self._bursts = replace(stored.bursts[0]), replace(stored.bursts[1])
         self._look_up()
+        if self.is_learning and (expected := self._weekly or self._most_days):  # Format 1 has only a history.
+            self.normal = NormalLevel(expected.typical, WARM_UP, WARM_UP, self.normal.interval_s)
+            self.noise.recent = GUESSED_DISPERSION
         if self.departure is None and not self.is_learning and self.records < WARM_UP:
             self._sums = [0.0] * len(FACTORS)
             for record in self._pending:
@@ -141,7 +152,7 @@ class DepartureDetector:
             return False
         if self.is_learning:
             self.normal = NormalLevel(usual, WARM_UP, WARM_UP, self.normal.interval_s)
-            self.noise.recent = 0.25  # a guess, which the first normal record replaces
+            self.noise.recent = GUESSED_DISPERSION
         if self.departure is None:
             self._depart(reading.value, is_rise=reading.value > usual)
         if self.departure is not None and self.records < WARM_UP:
@@ -157,6 +168,8 @@ class DepartureDetector:
         self.rescaled_by = None
         self.records += 1
         elapsed_s = self._advance(record)
+        if not self.is_learning:
+            self._learn_bursts(record, elapsed_s)
         if self.departure is not None:
             self._follow(self.departure, record, elapsed_s)
             return
@@ -268,10 +281,20 @@ class DepartureDetector:
 
     def _accumulate(self, record: MeanRecord) -> None:
         expected = self._expectation()
+        limits = [each.evidence_limit for each in self._bursts]
         self._sums = [
-            max(0.0, total + self._limited(self._evidence(record, factor, expected)))
+            max(0.0, total + min(self._limited(self._evidence(record, factor, expected)), limits[factor > 1]))
             for total, factor in zip(self._sums, FACTORS, strict=True)
         ]
+
+    def _learn_bursts(self, record: MeanRecord, elapsed_s: float) -> None:
+        expected = self._expectation()
+        is_fault = self.departure is not None and (self.departure.has_lasted or self.records < WARM_UP)
+        for bursts, factor in zip(self._bursts, (FALL, RISE), strict=True):
+            is_unusual = self._evidence(record, factor, expected) > 1
+            if not is_unusual and (bursts.length > BURST_RECORDS or is_fault):
+                bursts.length = 0
+            bursts.add(elapsed_s, is_unusual=is_unusual)
 
     def _depart(self, level: float, *, is_rise: bool) -> None:
         days, mean = self._most_days, self.normal.mean
@@ -280,7 +303,7 @@ class DepartureDetector:
         departure.start(self._ratio(level, is_rise=is_rise))
         departure.is_scheduled = self._is_scheduled(departure)
         while self._pending:
-            self._note_departed(departure, self._pending.popleft())
+            self._note_departed(departure, self._pending.popleft(), is_evident=True)
         self._sums = [0.0] * len(FACTORS)
         self._learned = None
 
@@ -301,7 +324,7 @@ class DepartureDetector:
             departure.add(record, self._ratio(record.mean, is_rise=departure.is_rise), expected.typical)
         if evidence < 0 and departure.is_scheduled and not self._is_scheduled(departure):
             departure.is_scheduled = False
-        self._note_departed(departure, record)
+        self._note_departed(departure, record, is_evident=evidence < 0)
         departure.age_s += min(elapsed_s, 5 * self.normal.interval_s) if evidence else 0.0
         if departure.age_s >= NORMAL_S and departure.is_confirmed and not departure.doubt:
             self._accept(departure)
@@ -323,11 +346,12 @@ class DepartureDetector:
         still = self._evidence(record, RISE if departure.is_rise else FALL, expected)
         return min(evidence, -still) if still > 0 else evidence
 
-    def _note_departed(self, departure: Departure, record: MeanRecord) -> None:
+    def _note_departed(self, departure: Departure, record: MeanRecord, *, is_evident: bool) -> None:
         history = self.history
         if not departure.is_confirmed:
             return
-        history.series.departures[-1] = departure.signed_level
+        if is_evident:
+            history.series.departures[-1] = departure.signed_level
         if departure.is_scheduled or not (self._weekly or self._most_days):  # The first day defines the cycle.
             history.learn(record.timestamp_s, record.mean, record.readings)
         elif self._weekly and record.timestamp_s >= history.slot * SLOT_S:

@@ -50,6 +50,10 @@ class Departure:
     def signed_level(self) -> float:
         return self.level if self.is_rise else -max(self.level, TINY)
 
+    @property
+    def has_lasted(self) -> bool:
+        return len(self._levels) > BLOCK // 2
+
     def start(self, ratio: float) -> None:
         self.ratio = ratio
         self._rate()

@@ -17,6 +17,7 @@ from zlib import crc32
 from google.protobuf.message import DecodeError
 
 from . import _daily_profile, _level_archive
+from ._bursts import BurstModel
 from ._codec import Incident, decode_incident, encode_incident
 from ._departure import LearnedMeans, NormalLevel
 from ._model import IncidentRecord
@@ -31,7 +32,7 @@ _SERIES = [
 ]
 _FIRST_FORMAT_BYTES = _HEAD.size + sum(each.size for each in _SERIES)
 _SLOT_SERIES = struct.Struct(f"<{_level_archive.SLOTS}H")
-_SCALARS = struct.Struct("<ddQddI" + "dddd" + "dd")
+_SCALARS = struct.Struct("<ddQddI" + "dddd" + 2 * "ddQ" + "dd")
 _SECOND_FORMAT_BYTES = _FIRST_FORMAT_BYTES + len(SlotSeries._fields) * _SLOT_SERIES.size + _SCALARS.size
 _CHECKSUM_BYTES = 4
 _STEPS = 64
@@ -72,8 +73,9 @@ def encode_profile(profile: StreamProfile, owner: bytes) -> bytes:
     head = _HEAD.pack(FORMAT, profile.slot, profile.half_hour, repeats, profile.rests_at_zero)
     series = ([*profile.lows, *profile.highs], profile.means, profile.variances)
     first_part = head + b"".join(map(_pack, _SERIES, series, strict=False))
-    slots, normal, noise = profile.learned or (unknown_series(), NormalLevel(), NoiseModel())
-    scalars = _SCALARS.pack(*astuple(normal), *astuple(noise), profile.regularity, profile.longest_gap)
+    slots, normal, noise, bursts = profile.learned or _untrained(unknown_series())
+    learned = [number for each in (normal, noise, *bursts) for number in astuple(each)]
+    scalars = _SCALARS.pack(*learned, profile.regularity, profile.longest_gap)
     second_part = b"".join(_SLOT_SERIES.pack(*map(_compress, each)) for each in slots) + scalars
     return with_checksum(first_part + second_part + _encode_incident(profile.incident), owner)
 
@@ -103,7 +105,8 @@ def _with_second_part(profile: StreamProfile, body: bytes) -> StreamProfile | No
     *starts, end = range(_FIRST_FORMAT_BYTES, _SECOND_FORMAT_BYTES, _SLOT_SERIES.size)
     slots = SlotSeries(*(array("d", map(_expand, _SLOT_SERIES.unpack_from(body, start))) for start in starts))
     *scalars, regularity, longest_gap = _SCALARS.unpack_from(body, end)
-    learned = LearnedMeans(slots, NormalLevel(*scalars[:6]), NoiseModel(*scalars[6:]))
+    bursts = BurstModel(*scalars[10:12]), BurstModel(*scalars[13:15])
+    learned = LearnedMeans(slots, NormalLevel(*scalars[:6]), NoiseModel(*scalars[6:10]), bursts)
     if not all(map(isfinite, scalars)) or learned.noise.unit <= 0:
         return None
     try:
@@ -117,7 +120,11 @@ def _with_derived_means(profile: StreamProfile) -> StreamProfile:
     """Format 1 has no means, so the middle between the lowest and the highest level of a slot stands in for them."""
     slots = unknown_series()
     slots.means[:] = array("d", [max((low + high) / 2, 0.0) for low, high in zip(profile.lows, profile.highs, strict=True)])
-    return profile._replace(learned=LearnedMeans(slots, NormalLevel(), NoiseModel()))
+    return profile._replace(learned=_untrained(slots))
+
+
+def _untrained(slots: SlotSeries) -> LearnedMeans:
+    return LearnedMeans(slots, NormalLevel(), NoiseModel(), (BurstModel(), BurstModel()))
 
 
 def _encode_incident(incident: IncidentRecord | None) -> bytes:

@@ -232,7 +232,9 @@ class WatchedStream:
         departures.nodes = self._nodes
         departures.has_outcomes = not self._batcher.is_regular
         self._is_signed |= self._schedule.level < -0.05 * departures.normal.mean
-        may_start = not self._is_periodic or is_changed or self._anomalies.is_learning
+        # Before the week is known, the tracker is better at telling a fault from a cycle, unless it has just started.
+        is_replacement = self._is_new and departures.normal.records > departures.records
+        may_start = not self._is_periodic or is_changed or is_replacement
         # The ratios of a signed quantity mean nothing, so only its arrivals are learned.
         departures.add(record._replace(mean=0.0 if self._is_signed else max(record.mean, 0.0)), may_start=may_start)
         if self._is_signed:

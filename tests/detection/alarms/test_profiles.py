@@ -6,6 +6,7 @@ import pytest
 
 from agentbus.detection import Alarms
 from agentbus.detection._alarms._profile_index import EXPIRY_S, PLACES, ProfileIndex
+from agentbus.detection._alarms._stored_profile import MAX_INCIDENT_BYTES
 from agentbus.membership import Membership
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation
@@ -64,7 +65,7 @@ def test_a_replacement_copies_a_profile(crashes, signed):
             sim.crash("a")
         else:
             await sim.stop("a")
-        assert not await backup_pages(sim, await start(sim, "b"), scale=4)
+        assert not await backup_pages(sim, await start(sim, "b"), scale=1.1)
         assert warnings(sim) == []
 
     Simulation(signed=signed).run(run)
@@ -145,7 +146,7 @@ def test_profiles_are_small_are_written_rarely_and_expire():
     async def run(sim):
         alarms, bucket = await train(sim), await bucket_of(sim)
         index, profile = await bucket.entries()
-        assert PLACES * (len(index.value) + len(profile.value) + 400) < 8 << 20
+        assert PLACES * (len(index.value) + len(profile.value) + MAX_INCIDENT_BYTES + 400) < 20 << 20
         for minute in range(30):
             alarms.observe("disk", 300 + minute % 7, timestamp_s=MONDAY_S + 96 * 3600 + 60 * minute)
             await sim.sleep(1)

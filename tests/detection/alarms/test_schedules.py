@@ -1,4 +1,4 @@
-"""Scheduled changes are normal, also for a process that has restored and scaled a profile."""
+"""Scheduled changes are normal, also for a process that has restored a profile."""
 
 from copy import deepcopy
 from functools import cache
@@ -7,12 +7,13 @@ from random import Random
 
 import pytest
 
-from agentbus.detection._alarms._stored_profile import decode_profile, encode_profile
+from agentbus.detection._alarms._stored_profile import decode_profile, encode_profile, with_checksum
 from agentbus.detection._alarms._stream import WatchedStream
 
 pytestmark = pytest.mark.slow
 MONDAY_S = 946_857_600
 HOUR = 6
+FIRST_FORMAT_BYTES = 7751
 
 
 def backup(day, hour):
@@ -85,9 +86,9 @@ def test_a_nightly_job_is_learned_in_three_nights():
 @pytest.mark.sampled(3)
 @pytest.mark.parametrize("mean", [backup, weekly, shift, machine, growing])
 @pytest.mark.parametrize("hour", [0, 11])
-def test_replacements_with_other_levels_have_no_alarm(mean, hour):
+def test_replacements_with_similar_levels_have_no_alarm(mean, hour):
     process = trained(mean, hour)
-    for factor, days in ((1, 1), (0.3, 1), (1, 1), (3, 1), (1, 4)):
+    for factor, days in ((1, 1), (0.7, 1), (1, 1), (1.4, 1), (1, 4)):
         process.restart()
         assert process.run(mean, 24 * days, factor) == []
 
@@ -123,14 +124,22 @@ def test_an_outage_soon_after_a_replacement_is_an_alarm_on_consecutive_days(mean
     process = trained(mean, 11)
     for day in (14, 15):
         process.restart()
-        assert process.run(mean, 1, 2) + process.run(mean, 2, 0.4) + process.run(mean, 21, 2) == [(day, 12)]
+        assert process.run(mean, 1) + process.run(mean, 2, 0.2) + process.run(mean, 21) == [(day, 12)]
 
 
-def test_a_new_level_is_normal_after_a_restart():
+@pytest.mark.parametrize("factor", [0.2, 3])
+def test_a_replacement_with_a_lasting_new_level_has_one_alarm(factor):
     process = trained(backup, 9)
-    assert process.run(backup, 2, 0.2) == [(14, 9)]
     process.restart()
-    assert process.run(backup, 5 * 24, 0.2) == []
+    assert process.run(backup, 5 * 24, factor) == [(14, 9)]
+    assert process.run(backup, 2, factor / 5) == [(19, 9)]
+
+
+def test_a_profile_of_the_first_format_sets_the_normal_level():
+    process = trained(backup, 9)
+    process.restart()
+    process.stored = with_checksum(b"\x01" + process.stored[1:FIRST_FORMAT_BYTES])
+    assert process.run(backup, 2, 0.2) + process.run(backup, 48) == [(14, 9)]
 
 
 @pytest.mark.sampled(1)
@@ -170,20 +179,11 @@ def test_overlapping_outages_of_two_weeks_do_not_hide_a_third():
     assert process.run(mean, 4) + process.run(mean, 1, 0.2) == [(21, 11)]
 
 
-def test_the_recovery_after_a_replacement_during_an_outage_is_no_alarm():
+def test_a_replacement_finds_an_outage_again_and_its_recovery_is_no_alarm():
     process = trained(shift, 9)
     assert process.run(shift, 2, 0.1) == [(14, 9)]
     process.restart()
-    assert process.run(shift, 2, 0.1) + process.run(shift, 48) == []
-
-
-def test_a_level_that_a_restart_has_made_normal_becomes_the_usual_level():
-    process = trained(backup, 9)
-    process.run(backup, 2, 0.2)
-    process.restart()
-    process.run(backup, 24, 0.2)
-    process.restart()
-    assert process.run(backup, 1, 0.2) + process.run(backup, 1, 0.04) == [(15, 12)]
+    assert process.run(shift, 2, 0.1) + process.run(shift, 48) == [(14, 11)]
 
 
 def test_extreme_levels_do_not_break_the_schedule():
@@ -205,13 +205,6 @@ def test_a_replacement_that_stands_still_is_an_alarm():
     assert process.run(shift, 3, 0) + process.run(shift, 24) == [(14, 11)]
 
 
-@pytest.mark.parametrize(("mean", "offset"), [(backup, -260), (backup, 900), (shift, 600)])
-def test_a_replacement_with_another_base_load_has_no_alarm(mean, offset):
-    process = trained(mean, 11)
-    process.restart()
-    assert process.run(lambda day, hour: mean(day, hour) + offset, 6 * 24) == []
-
-
 @pytest.mark.parametrize("offset", [1200, -100])
 def test_a_missed_shift_is_an_alarm_even_if_the_level_does_not_halve(offset):
     process = Process()
@@ -223,7 +216,7 @@ def test_a_shift_on_a_sunday_is_an_alarm():
     assert trained(shift, 6 * 24).run(lambda day, hour: shift(0, hour), 12)
 
 
-@pytest.mark.parametrize(("mean", "alarms"), [(shift, [(14, 6)]), (machine, [])])
+@pytest.mark.parametrize(("mean", "alarms"), [(shift, [(14, 7)]), (machine, [(14, 7)])])
 def test_a_weak_first_shift_does_not_make_the_next_shifts_alarms(mean, alarms):
     process = trained(mean, 2)
     process.restart()
@@ -232,10 +225,10 @@ def test_a_weak_first_shift_does_not_make_the_next_shifts_alarms(mean, alarms):
     assert process.run(mean, 72) == []
 
 
-def test_an_outage_that_starts_with_a_replacement_does_not_spoil_the_profile():
+def test_an_outage_that_starts_with_a_replacement_is_one_alarm():
     process = trained(shift, 9)
     process.restart()
-    assert process.run(shift, 2, 0.2) + process.run(shift, 48) == []
+    assert process.run(shift, 2, 0.2) + process.run(shift, 48) == [(14, 9)]
 
 
 @pytest.mark.parametrize(("mean", "scale"), [(shift, 1.0), (shift, 0.7), (backup, 1.4)])
