@@ -21,7 +21,8 @@ from ._departure_state import Departure
 from ._level_archive import SLOT_S
 from ._model import Reading
 from ._noise import TINY, NoiseModel
-from ._records import BATCH_S, MeanRecord
+from ._records import MeanRecord
+from ._schedule import DAYS_IN_A_ROW
 from ._slot_history import Expectation, SlotHistory, SlotSeries
 
 RISE, FALL, STANDSTILL = 3.0, 0.25, 0.02
@@ -36,6 +37,7 @@ END_SHARE = 0.8
 """The threshold for the end of a departure, as a share of the threshold for its start."""
 WARM_UP = 24
 """The number of records before the first alarm."""
+MAX_PENDING = 600
 BURST_RECORDS = 10
 """A longer run of unusual records is no burst."""
 NORMAL_S = 86_400.0
@@ -81,7 +83,7 @@ class DepartureDetector:
     Attributes:
         nodes: The number of nodes that watch the metric now, or 0 if that is unknown. The stream sets it.
         has_outcomes: Whether each reading belongs to a request, and so is no count. The stream sets it.
-        has_returned: Whether the latest record has ended a departure.
+        has_returned: Whether the latest record has ended a departure with a normal mean.
         rescaled_by: The factor by which the latest record has changed the normal level, or else None.
     """
 
@@ -100,7 +102,7 @@ class DepartureDetector:
         self._sums = [0.0] * len(FACTORS)
         self._pending: deque[MeanRecord] = deque()  # the records that are not learned yet
         self._latest: MeanRecord | None = None
-        self._learned: MeanRecord | None = None
+        self._learned: deque[MeanRecord] = deque(maxlen=2)
         self._shares: list[float] = []  # the ratios to the normal mean since the number of nodes has changed
         self._shared_by = 0  # the number of nodes during those ratios
         self._unshared_mean = 0.0  # the normal mean before that change
@@ -182,7 +184,7 @@ class DepartureDetector:
         strongest = max(self._sums)
         if strongest >= self._threshold:
             factor = FACTORS[self._sums.index(strongest)]
-            if may_start or self.knows_week or (factor == STANDSTILL and self._most_days):
+            if may_start or self.knows_week or (factor == STANDSTILL and self.history.knows_two_days):
                 latest = list(self._pending)[-int(RECORDS) :]
                 level = sum(each.mean * each.readings for each in latest) / sum(each.readings for each in latest)
                 self._depart(level, is_rise=factor > 1)
@@ -213,9 +215,11 @@ class DepartureDetector:
 
     @property
     def _patience(self) -> float:
-        """The number of suspect records that wait to be learned. Rare events need many records to show a change."""
-        normal = self.normal
-        return max(WARM_UP, min(40 * self.noise.unit / max(normal.mean, TINY), 3600 / max(normal.interval_s, BATCH_S)))
+        """The number of suspect records that wait to be learned. A noisy stream needs many to show a change."""
+        normal, noise = self.normal, self.noise
+        needed = 40 * noise.unit / max(normal.mean, TINY) + 100 * noise.dispersion
+        readings = self._latest.readings if self._latest else 1
+        return max(WARM_UP, min(needed / readings, MAX_PENDING, NORMAL_S / max(normal.interval_s, 1.0)))
 
     @property
     def _tolerance(self) -> float:
@@ -239,6 +243,10 @@ class DepartureDetector:
 
     def _look_up(self) -> None:
         history, interval_s = self.history, self.normal.interval_s
+        if self.has_outcomes:  # A few requests an hour give a useful mean only over several hours.
+            variance = min(self.noise.unit / max(self.normal.mean, TINY), 4.0) + self.noise.dispersion
+            if (span_s := 8 * variance * interval_s) > SLOT_S:
+                interval_s = max(interval_s, span_s)
         self._weekly = history.weekly(interval_s, self.noise)
         if self._weekly is None:
             self._most_days = history.daily(interval_s, self.noise, most_days=True)
@@ -305,7 +313,7 @@ class DepartureDetector:
         while self._pending:
             self._note_departed(departure, self._pending.popleft(), is_evident=True)
         self._sums = [0.0] * len(FACTORS)
-        self._learned = None
+        self._learned.clear()
 
     def _ratio(self, level: float, *, is_rise: bool) -> float:
         expected = self._expectation()
@@ -318,7 +326,7 @@ class DepartureDetector:
         departure.is_confirmed |= not departure.doubt
         if departure.doubt >= END_SHARE * self._threshold:
             self.departure = None
-            self.has_returned = True
+            self.has_returned = self._evidence(record, FALL if departure.is_rise else RISE, expected) <= 0
             return
         if evidence:
             departure.add(record, self._ratio(record.mean, is_rise=departure.is_rise), expected.typical)
@@ -359,11 +367,12 @@ class DepartureDetector:
 
     def _accept(self, departure: Departure) -> None:
         """Make a lasting departure the normal level, with the old shape if there was any."""
+        if self._weekly is not None:  # Otherwise, this may be the first weekend.
+            is_scalable = 1e-3 * departure.expected < departure.total < 1e3 * departure.expected
+            if not is_scalable and departure.age_s < DAYS_IN_A_ROW * NORMAL_S:
+                return  # A long holiday must not erase the history.
+            self._rescale(departure.total / departure.expected if is_scalable else nan)
         self.departure = None
-        if 1e-3 * departure.expected < departure.total < 1e3 * departure.expected:
-            self._rescale(departure.total / departure.expected)
-        else:
-            self._rescale(nan)
         self.normal.mean = departure.level
         self.normal.nodes = self.nodes
 
@@ -381,17 +390,18 @@ class DepartureDetector:
             self._learn(self._pending.popleft())
 
     def _learn(self, record: MeanRecord) -> None:
-        normal, previous = self.normal, self._learned or record
+        normal, previous = self.normal, self._learned[-1] if self._learned else record
         expected = self._expectation()
         # One extreme reading must not move a mean far.
         usual = max(previous.mean, normal.mean, expected.high)
         limit = 2 * usual + 6 * self.noise.error(usual, record.readings) + 3 * self.noise.unit
-        self._learned = record
         mean = min(record.mean, limit)
-        if previous is not record:
-            self.noise.learn(previous, record, max(normal.mean, min(max(mean, expected.low), expected.high)))
+        if len(self._learned) == 2:
+            level = max(normal.mean, min(max(previous.mean, expected.low), expected.high))
+            self.noise.learn(self._learned[0].mean, previous, record.mean, level)
+        self._learned.append(record)
         self.history.learn(record.timestamp_s, mean, record.readings)
-        memory = 60 if normal.interval_s < 60 else 12
+        memory = max(60 if normal.interval_s < 60 else 12, self._patience - WARM_UP)
         normal.readings += record.readings - normal.readings / memory
         normal.mean += (mean - normal.mean) * record.readings / normal.readings
         normal.records += 1

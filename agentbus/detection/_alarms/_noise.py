@@ -49,18 +49,17 @@ class NoiseModel:
             if max(TINY, 1e-9 * totals[1]) < step < self.unit:
                 self.unit = step
 
-    def learn(self, previous: MeanRecord, record: MeanRecord, level: float) -> None:
-        """Learn from the difference between two normal records, which a slow change of the level does not affect."""
+    def learn(self, before: float, record: MeanRecord, after: float, level: float) -> None:
+        """Learn from a normal record and its neighbors. The product of the two distances is 0 at a step of the level."""
         if level <= TINY:
             return
-        squared = ((record.mean - previous.mean) / level) ** 2
-        squared -= self.unit / level * (1 / previous.readings + 1 / record.readings)
-        sample = squared / sum(1 / min(each.readings, MAX_READINGS) for each in (previous, record))
+        variance = (record.mean - before) / level * ((record.mean - after) / level)
+        sample = (variance - self.unit / level / record.readings) * min(record.readings, MAX_READINGS)
         # Rare events say little about the dispersion, because their own randomness is much larger.
-        weight = (level / (level + self.unit / min(previous.readings, record.readings))) ** 2
+        weight = (level / (level + self.unit / record.readings)) ** 2
         self.samples += weight
-        # A scheduled jump is no noise.
-        sample = min(sample, 25 * (self.dispersion + self.unit / level) + (RECENT if self.samples < RECENT else 0))
+        limit = 25 * (self.dispersion + self.unit / level) + (RECENT if self.samples < RECENT else 0)
+        sample = min(max(sample, -self.dispersion - self.unit / level), limit)
         self.recent = max(-1.0, self.recent + weight * (sample - self.recent) / min(max(self.samples, 8), RECENT))
         self.long = max(-1.0, self.long + weight * (sample - self.long) / min(max(self.samples, 8), LONG))
 

@@ -64,6 +64,10 @@ class SlotHistory:
         self._weight = 0  # the number of readings in that mean
         self._growth: dict[int, float] = {}  # for each age in WEEKS, the factor by which the stream has grown since
 
+    @property
+    def knows_two_days(self) -> bool:
+        return sum(not isnan(self.series.means[-1 - age]) for age in DAYS) >= 2
+
     def move_to(self, slot: int) -> None:
         steps = min(slot - self.slot, SLOTS)
         for values, filler in zip(self.series, (nan, 0.0, nan), strict=True):
@@ -153,7 +157,15 @@ class SlotHistory:
             any(abs(self._start_of(each, departure) - age - started) <= START_SLOTS for each in matches(age))
             for age in WEEKS
         )
-        return weeks >= WEEKS_OF_THREE or recurs_daily(lambda age: bool(matches(age)))
+        if weeks >= WEEKS_OF_THREE or recurs_daily(lambda age: bool(matches(age))):
+            return True
+
+        def had_level(age: int) -> bool:
+            mean = self.series.means[-1 - age]
+            return abs(departure) / 1.5 <= mean <= 1.5 * abs(departure) or bool(matches(age))
+
+        # On some days, a new schedule was too mild to be a departure, and was learned as the normal mean.
+        return had_level(WEEK) and recurs_daily(had_level)
 
     def _start_of(self, age: int, departure: float) -> int:
         """Return the age of the first slot of an earlier departure in the same direction."""

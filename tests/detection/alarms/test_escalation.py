@@ -167,7 +167,7 @@ def test_an_old_alarm_of_the_chosen_detector_does_not_resume():
 
 @pytest.mark.parametrize(("step", "length", "level"), [(36, 90, 600), (36, 116, 600), (36, 100, 15), (9, 100, 1)])
 def test_an_escalation_restarts_the_time_until_a_level_is_normal(step, length, level):
-    found = events([30] * 400 + [step] * length + [level] * 200, interval_s=300)
+    found = events([30] * 400 + [step] * length + [level] * 340, interval_s=300)
     assert states(found) == ["started", "grown", "ended"]
     assert max(found) > 400 + length + 120
 

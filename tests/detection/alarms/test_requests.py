@@ -41,7 +41,7 @@ def durations(factor):
 
 
 @pytest.mark.parametrize(("normal", "faulty"), [(failures(0.02), failures(0.5)), (durations(1), durations(3))])
-@pytest.mark.parametrize(("per_s", "limit_s"), [(5 / HOUR_S, 12 * HOUR_S), (0.1, 900), (10, 60), (300, 60)])
+@pytest.mark.parametrize(("per_s", "limit_s"), [(5 / HOUR_S, 12 * HOUR_S), (0.1, 1800), (10, 60), (300, 60)])
 def test_a_fault_is_one_anomaly_at_any_rate(normal, faulty, per_s, limit_s):
     requests, poll_s = Requests(), limit_s / 60
     assert requests.run(5 * limit_s, per_s, normal, poll_s) == []

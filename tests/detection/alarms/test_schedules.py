@@ -111,10 +111,11 @@ def test_a_much_larger_job_is_an_alarm():
 @pytest.mark.parametrize("mean", [shift, machine])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_machine_that_does_not_start_is_an_alarm_on_each_day(mean, restarts):
+    """A night without any work does not show a recovery, so it ends no alarm."""
     process = trained(mean, 2)
     if restarts:
         process.restart()
-    assert process.run(lambda day, hour: mean(day, 0), 34) == [(14, 6), (15, 6)]
+    assert process.run(lambda day, hour: mean(day, 0), 34) == [(14, 7), (15, 7)][: 2 if mean is shift else 1]
     assert process.state.reading.value < 30
     assert process.state.reading.usual_low > 600
 
@@ -147,7 +148,7 @@ def test_a_profile_of_the_first_format_sets_the_normal_level():
     "changed", [lambda day, hour: shift(day, hour - 1), lambda day, hour: 20, backup], ids=["later", "idle", "other"]
 )
 def test_a_changed_schedule_is_learned_again(changed):
-    assert max(trained(shift).run(changed, 14 * 24)) < (19, 0)
+    assert max(trained(shift).run(changed, 14 * 24), default=(0, 0)) < (19, 0)
 
 
 @pytest.mark.parametrize("timestamp_s", [0, 1000 * MONDAY_S, MONDAY_S + 15.4 * 86_400])
