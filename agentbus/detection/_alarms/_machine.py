@@ -5,11 +5,11 @@ nodes exchange their versions, and then the newer entries. The traffic of a calm
 the number of nodes or metrics.
 
 The live node with the smallest name reports the incidents. Before it reports, it exchanges tables with all nodes, and
-half of them must answer with the same member list. A node that was cut off or has just started thus learns what has
-been reported, and reports nothing from its outdated view.
+half of them must name the same reporter. If nodes seem to have failed, they must also name the same failed nodes. A
+node that was cut off or has just started thus learns what has been reported, and reports nothing from an outdated view.
 
-A deployment changes the member list all the time. While no node seems to have failed, it is therefore enough that the
-others name the same reporter. The next nodes in line also time the pending changes, and pass them to a new reporter.
+A deployment changes the member list all the time, so the nodes need not agree on the other members. The next nodes in
+line also time the pending changes, and pass them to a new reporter.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ Otherwise, one container that keeps crashing under new names would add up to a f
 FORGET_S = 3600.0
 """How long the streams of a failed node count as silent."""
 CONFIRMED_ROUNDS = 6
-"""For how many rounds an answer confirms the member list."""
+"""For how many rounds an answer confirms the reporter and the failed nodes."""
 CANDIDATES = 4
 """The number of nodes that time the pending changes, including the reporter."""
 JOINING_S = 3.0
@@ -60,7 +60,8 @@ class AlarmTable:
         self._live = {name}
         self._candidates = [name]
         self._joining_until: dict[str, float] = {}
-        self._members = _hash(self._live)
+        self._view = b""  # a hash of the reporter and the failed nodes
+        self._unreachable: set[str] = set()  # the nodes that were absent while this node had no majority
         self._digest = b""  # Empty after a change.
         self._absent_since: dict[str, float] = {}
         self._reported_absent: set[str] = set()
@@ -85,7 +86,7 @@ class AlarmTable:
         return self._unconfirmed_failures(self._now) > 0
 
     def has_quorum(self, now: float) -> bool:
-        """Return whether half of the fleet has just confirmed this node's member list."""
+        """Return whether half of the fleet has just confirmed this node's view."""
         failed = self._unconfirmed_failures(now)
         return (
             2 * (1 + sum(map(self._has_confirmed, self._live))) >= len(self._live) + len(self._joining_until) + failed
@@ -119,10 +120,8 @@ class AlarmTable:
         self._now = now
         self._known_since = {node: self._known_since.get(node, now) for node in self._entries}
         if (live := {*nodes, self._name}) != self._live:
-            has_failure = any(self._counts_as_failure(node, now) for node in self._live - live if node in self._entries)
-            is_routine = min(live) == self.reporter and not has_failure and not self.may_be_cut_off
-            self._confirmed = {node: at for node, at in self._confirmed.items() if is_routine and node in live}
-            self._live, self._members = live, _hash(live)
+            self._confirmed = {node: at for node, at in self._confirmed.items() if node in live}
+            self._live = live
             self._candidates = sorted(live)[:CANDIDATES]
         self._joining_until = {node: at for node, at in self._joining_until.items() if now < at and node not in live}
         absent = (node for node in self._entries if not self._is_present(node))
@@ -135,6 +134,7 @@ class AlarmTable:
                 self._revise(node, {})  # The empty entry keeps gossip from bringing the old entry back.
             if now - since >= 2 * FORGET_S:
                 del self._entries[node], self._absent_since[node]
+        self._update_view(now)
 
     def leave(self) -> list[tuple[str, Packet]]:
         """Announce to all nodes that this node watches nothing any more."""
@@ -183,6 +183,17 @@ class AlarmTable:
         absent_s = {node: self._now - since for node, since in self._absent_since.items() if node in entries}
         return replace(reply, entries=entries, absent_s=absent_s)
 
+    def _update_view(self, now: float) -> None:
+        failed = {node for node in self._absent_since if self._entries[node].metrics}
+        if (view := _hash([f"reporter {self.reporter}", *failed])) != self._view:
+            self._view = view
+            self._confirmed.clear()
+        # After a partition, the nodes return one by one. What this node saw without them must settle again.
+        if not self._unreachable.isdisjoint(self._live):
+            self.pending_since.clear()
+        is_minority = self._unconfirmed_failures(now) > len(self._live)
+        self._unreachable = failed if is_minority else self._unreachable & failed
+
     def _meet(self, node: str, absent_s: float | None) -> None:
         """Note a node that is no member. A failure keeps its age, or a fleet of young nodes would never forget it."""
         if absent_s is not None:
@@ -192,9 +203,8 @@ class AlarmTable:
 
     def _note_confirmation(self, packet: Packet) -> None:
         is_routine = packet.reporter == self._name and not self.may_be_cut_off
-        if is_routine or packet.members == self._members:
+        if is_routine or packet.members == self._view:
             self._confirmed[packet.source] = packet.round
-        if is_routine:
             for key, lasted_s in packet.pending.items():
                 self.pending_since[key] = min(self.pending_since.get(key, self._now), self._now - lasted_s)
 
@@ -233,7 +243,7 @@ class AlarmTable:
             self._forget_incidents()
             versions = [f"{node} {entry.version}" for node, entry in self._entries.items() if entry.metrics]
             self._digest = _hash([*versions, *(f"{each.id} {each.revision}" for each in self.incidents.values())])
-        return Packet(source=self._name, step=step, round=number, members=self._members, digest=self._digest)
+        return Packet(source=self._name, step=step, round=number, members=self._view, digest=self._digest)
 
     def _forget_incidents(self) -> None:
         """Drop the oldest ended incidents of metrics that no node watches. The others outvote outdated copies."""
