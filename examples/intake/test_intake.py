@@ -104,11 +104,12 @@ def test_slow_api_starts_an_incident(service: Service) -> None:
 
     async def scenario(sim: Simulation) -> None:
         office = await service.start(sim, Operator())
-        for number in range(160):
-            if number == 120:
+        for number in range(100):
+            if number == 75:
                 assert incidents == []
                 service.api.takes_s = 2.0
-            await time_upload(office, invoice(number))
+            await submit(office, invoice(number))
+            await sim.sleep(5)
 
     Simulation(seed=1).run(scenario)
-    assert (incidents[0].metric, incidents[0].state) == ("lookup_s", "started")
+    assert (incidents[0].metric, incidents[0].state) == ("handlers/documents.process/duration_s", "started")

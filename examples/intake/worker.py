@@ -22,14 +22,13 @@ from .vendors import Vendors
 class Pager(Agent):
     """Logs the incidents. A real service would page somebody."""
 
-    @on(Incident, queue="pagers")
+    @on(Incident, durable="pager")
     async def page(self, incident: Incident, ctx: Context) -> None:
         ctx.log.warning("incident", metric=incident.metric, state=incident.state, value=incident.value)
 
 
 def create_agents(http: httpx.AsyncClient, store: Store) -> list[Agent]:
-    alarms = Alarms()
-    return [alarms, Pager(), Documents(Vendors(http, alarms), store)]
+    return [Alarms(handlers=True), Pager(), Documents(Vendors(http), store)]
 
 
 def main() -> None:

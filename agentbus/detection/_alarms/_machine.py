@@ -39,6 +39,8 @@ MAX_PENDING = 500
 """The limit for the pending changes in a packet."""
 MAX_UNWATCHED = 100
 """How many ended incidents are stored for metrics that no node watches any more."""
+HANDLERS = "handlers"
+"""The metric that is silent if a node with watched handlers fails. The metrics below it then raise no incidents."""
 PACKET_BYTES = 200_000
 """The approximate limit for the entries of a packet, and for its incidents. Later exchanges carry the rest."""
 
@@ -109,7 +111,7 @@ class AlarmTable:
             (metric, state.kind if self._is_present(node) else SILENT)
             for node, entry in self._entries.items()
             for metric, state in entry.metrics.items()
-            if state.kind in KINDS or not self._is_present(node)
+            if (state.kind in KINDS if self._is_present(node) else not metric.startswith(f"{HANDLERS}/"))
         }
 
     def set_own(self, metrics: Mapping[str, StreamState]) -> None:

@@ -117,3 +117,26 @@ class AlarmGossip(_message.Message):
     pending: _containers.RepeatedCompositeFieldContainer[PendingIncidentChange]
     absent_s: _containers.ScalarMap[str, float]
     def __init__(self, source: _Optional[str] = ..., step: _Optional[int] = ..., round: _Optional[int] = ..., members: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., versions: _Optional[_Iterable[_Union[NodeAlarms, _Mapping]]] = ..., entries: _Optional[_Iterable[_Union[NodeAlarms, _Mapping]]] = ..., incidents: _Optional[_Iterable[_Union[Incident, _Mapping]]] = ..., reporter: _Optional[str] = ..., pending: _Optional[_Iterable[_Union[PendingIncidentChange, _Mapping]]] = ..., absent_s: _Optional[_Mapping[str, float]] = ...) -> None: ...
+
+class IncidentStored(_message.Message):
+    __slots__ = ("id", "revision")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    revision: int
+    def __init__(self, id: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
+
+class HandlerCalls(_message.Message):
+    __slots__ = ("node", "calls")
+    class CallsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    CALLS_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    calls: _containers.ScalarMap[str, int]
+    def __init__(self, node: _Optional[str] = ..., calls: _Optional[_Mapping[str, int]] = ...) -> None: ...

@@ -1,0 +1,162 @@
+"""Turn the work of a node's handlers into streams of their rates, errors and durations. This module does no I/O.
+
+The share of one copy says little, because a deployment, a failover or a new copy moves the work between nodes. If the
+copies of a handler share their calls, each node therefore watches the rate of the whole fleet.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from math import inf
+
+from ._machine import HANDLERS
+from ._model import ANOMALY, IncidentRecord, Reading, StreamState
+from ._stream import WatchedStream
+
+INTERVAL_S = 6.0
+"""An alarm needs six intervals, and must be reported within a minute."""
+HANG_SEVERITY = 4.0
+SLACK_S = 0.001
+"""A mean duration that has risen by less is no incident, because a busy event loop causes such a rise too."""
+
+
+@dataclass(slots=True)
+class HandlerWork:
+    """What the copies of one handler on a node have done in one interval.
+
+    Attributes:
+        calls: The calls that have ended, including the `errors`.
+        is_shared: Whether each call goes to one copy. Otherwise, each of the `copies` gets all calls.
+        hang: The age and the limit of a call that has run too long, if no call has succeeded since its start.
+    """
+
+    calls: int = 0
+    errors: int = 0
+    busy_s: float = 0.0
+    is_shared: bool = True
+    copies: int = 1
+    hang: Reading | None = None
+
+
+class HandlerStream(WatchedStream):
+    """A stream whose level does not depend on the number of nodes. A time without calls shows in the rate."""
+
+    def __init__(self, window_s: float) -> None:
+        super().__init__(window_s, None, 0.5, inf, None)
+
+    def note_fleet(self, nodes: int, incident: IncidentRecord | None, clock_s: float) -> None:
+        super().note_fleet(0, incident, clock_s)
+
+
+class RisingStream(HandlerStream):
+    """A stream for which less is better.
+
+    Attributes:
+        hang: While it is set, the stream is anomalous.
+    """
+
+    def __init__(self, window_s: float, slack: float) -> None:
+        super().__init__(window_s)
+        self._slack = slack
+        self._is_reported = False  # whether the current anomaly has been a rise
+        self._last_hang: Reading | None = None
+        self.hang: Reading | None = None
+
+    @property
+    def usual_high(self) -> float | None:
+        """The highest normal mean at this time, if it is known."""
+        return None if self._departures.is_learning else self._departures.reading(0.0).usual_high
+
+    def poll(self, now: float) -> StreamState:
+        state = super().poll(now)
+        if self.hang is not None:
+            self._last_hang = self.hang
+            return StreamState(ANOMALY, INTERVAL_S, severity=max(state.severity, HANG_SEVERITY), reading=self.hang)
+        if state.kind != ANOMALY:
+            self._is_reported = False
+            return state if state.reading else state._replace(reading=self._last_hang)
+        self._is_reported |= state.reading is None or self._is_rise(state.reading)
+        return state if self._is_reported else StreamState("", reading=state.reading)
+
+    def _is_rise(self, reading: Reading) -> bool:
+        return reading.value > (reading.usual_low + reading.usual_high) / 2 + self._slack
+
+
+class HandlerStreams:
+    """The three streams of one handler."""
+
+    def __init__(self, window_s: float) -> None:
+        self.rate = HandlerStream(window_s)
+        self.errors = RisingStream(window_s, 0.0)
+        self.duration = RisingStream(window_s, SLACK_S)
+        self._busy_s = 0.0  # of calls that have not ended, such as turns that wait
+
+    def by_metric(self, handler: str) -> dict[str, WatchedStream]:
+        streams = {"rate": self.rate, "errors": self.errors, "duration_s": self.duration}
+        return {f"{HANDLERS}/{handler}/{name}": stream for name, stream in streams.items()}
+
+    def add(self, work: HandlerWork, clock_s: float, now: float) -> None:
+        self.errors.observe_batch(clock_s, work.calls, work.errors, now)
+        self._busy_s += work.busy_s
+        if work.calls:
+            self.duration.observe_batch(clock_s, work.calls, self._busy_s, now)
+            self._busy_s = 0.0
+        # A hang outlasts its call, because healing cancels that call, and the next call needs time to be overdue.
+        if work.hang or work.calls > work.errors:
+            self.duration.hang = work.hang
+
+
+class HandlerMetrics:
+    """The streams of all handlers of one node.
+
+    Attributes:
+        refused: The handlers that are not watched, because the node has too many metrics.
+
+    Args:
+        watch: Starts watching the streams of a handler, and returns False if they do not fit.
+        unwatch: Stops watching a metric.
+    """
+
+    def __init__(
+        self, window_s: float, watch: Callable[[Mapping[str, WatchedStream]], bool], unwatch: Callable[[str], None]
+    ) -> None:
+        self._window_s = window_s
+        self._watch = watch
+        self._unwatch = unwatch
+        self.handlers: dict[str, HandlerStreams] = {}
+        self.refused: set[str] = set()
+        self._calls = Counter[str]()  # since the last call of `observe_rates`
+        watch({HANDLERS: HandlerStream(window_s)})
+
+    def add_own(self, work: Mapping[str, HandlerWork], clock_s: float, now: float) -> None:
+        """Score the errors and the durations of an interval on this node, and count its calls."""
+        self.refused &= work.keys()
+        for handler in self.handlers.keys() - work.keys():
+            for metric in self.handlers.pop(handler).by_metric(handler):
+                self._unwatch(metric)
+        for handler, done in work.items():
+            if streams := self.handlers.get(handler) or self._start(handler):
+                streams.add(done, clock_s, now)
+                self._calls[handler] += done.calls if done.is_shared else round(done.calls / done.copies)
+
+    def add_remote(self, calls: Mapping[str, int]) -> None:
+        """Count the calls of another node."""
+        self._calls.update({handler: count for handler, count in calls.items() if handler in self.handlers})
+
+    def observe_rates(self, clock_s: float, now: float, *, is_complete: bool = True) -> None:
+        """Score the calls of all nodes in the last interval. An incomplete interval is discarded."""
+        for handler, streams in self.handlers.items() if is_complete else ():
+            streams.rate.observe_batch(clock_s, 1, self._calls[handler] / INTERVAL_S, now)
+        self._calls.clear()
+
+    def _start(self, handler: str) -> HandlerStreams | None:
+        if handler in self.refused:
+            return None
+        streams = HandlerStreams(self._window_s)
+        if not self._watch(streams.by_metric(handler)):
+            self.refused.add(handler)
+            return None
+        self.handlers[handler] = streams
+        return streams

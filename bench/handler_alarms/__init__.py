@@ -1,0 +1,1 @@
+"""The false incidents and the cost of `Alarms(handlers=True)`."""
