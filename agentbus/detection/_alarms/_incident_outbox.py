@@ -8,6 +8,7 @@ copies.
 
 from __future__ import annotations
 
+from collections import deque
 from math import inf
 
 from ...agents._handler_context import Context
@@ -26,6 +27,7 @@ class IncidentOutbox:
 
     def __init__(self) -> None:
         self._waiting: dict[tuple[str, int], tuple[float, Incident]] = {}  # by id and revision, with their due times
+        self._stored: deque[tuple[str, int]] = deque(maxlen=CAPACITY)  # An announcement can overtake its report.
         self._retry_at = -inf
         self._is_refused = False
         self._is_failing = False
@@ -36,11 +38,15 @@ class IncidentOutbox:
 
     def remember(self, incident: Incident, now: float) -> None:
         """Queue a report that has arrived as a live event."""
-        if (incident.id, incident.revision) not in self._waiting:
+        key = incident.id, incident.revision
+        if key not in self._waiting and key not in self._stored:
             self._queue(incident, now + TAKEOVER_S)
 
     def discard(self, stored: IncidentStored) -> None:
-        self._waiting.pop((stored.id, stored.revision), None)
+        """Note that the broker has a report."""
+        key = stored.id, stored.revision
+        self._waiting.pop(key, None)
+        self._stored.append(key)
 
     async def store(self, ctx: Context, timeout_s: float, *, is_last_chance: bool = False) -> None:
         """Store the reports that are due, and all earlier reports. After a failure, they wait for a later call."""

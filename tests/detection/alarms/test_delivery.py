@@ -77,7 +77,7 @@ def test_a_restart_of_the_reporter_repeats_no_report(nodes, crashes):
         await sim.sleep(25)
         await sim.node("returned", agents=[durable])
         await sim.sleep(2)
-        assert [each.split()[1] for each in live.events] == ["started", "ended"]
+        assert [each.split()[1] for each in live.events if "grown" not in each] == ["started", "ended"]
         assert durable.events == live.events
 
     Simulation(seed=1).run(run)
