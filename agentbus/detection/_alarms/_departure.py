@@ -190,7 +190,7 @@ class DepartureDetector:
                 self._depart(level, is_rise=factor > 1)
                 return
             self._sums = [min(each, self._threshold) for each in self._sums]
-        while len(self._pending) > (self._patience if 0 < strongest < self._threshold else 0):
+        while len(self._pending) > (self._patience if strongest else 0):
             self._learn(self._pending.popleft())
 
     def relearn_mean(self) -> None:
@@ -306,7 +306,7 @@ class DepartureDetector:
 
     def _depart(self, level: float, *, is_rise: bool) -> None:
         days, mean = self._most_days, self.normal.mean
-        follows_days = days is not None and days.low / 2 <= mean <= 2 * days.high
+        follows_days = days is not None and self.history.knows_two_days and days.low / 2 <= mean <= 2 * days.high
         self.departure = departure = Departure(is_rise, level, 1.0, follows_days)
         departure.start(self._ratio(level, is_rise=is_rise))
         departure.is_scheduled = self._is_scheduled(departure)
@@ -368,6 +368,8 @@ class DepartureDetector:
     def _accept(self, departure: Departure) -> None:
         """Make a lasting departure the normal level, with the old shape if there was any."""
         if self._weekly is not None:  # Otherwise, this may be the first weekend.
+            if departure.expected < departure.records * self.history.weekly_mean() / 2:
+                return  # A quiet day says little about the scale of the busy days.
             is_scalable = 1e-3 * departure.expected < departure.total < 1e3 * departure.expected
             if not is_scalable and departure.age_s < DAYS_IN_A_ROW * NORMAL_S:
                 return  # A long holiday must not erase the history.

@@ -28,7 +28,8 @@ class Departure:
         is_scheduled: Whether earlier days had the same departure.
         is_confirmed: Whether this process has seen it. Otherwise, it is only known from an incident.
         doubt: The evidence that the stream is back.
-        age_s, total, expected: The duration, and the sums of the observed and the expected means.
+        age_s, records: The duration and the number of records, without the times that give no evidence.
+        total, expected: The sums of the observed and of the expected means of those records.
     """
 
     is_rise: bool
@@ -40,6 +41,7 @@ class Departure:
     is_confirmed: bool = True
     doubt: float = 0.0
     age_s: float = 0.0
+    records: int = 0
     total: float = 0.0
     expected: float = 0.0
     _rated_level: float = 0.0  # the level from which the severity was computed
@@ -52,7 +54,7 @@ class Departure:
 
     @property
     def has_lasted(self) -> bool:
-        return len(self._levels) > BLOCK // 2
+        return self.records > BLOCK // 2
 
     def start(self, ratio: float) -> None:
         self.ratio = ratio
@@ -60,6 +62,7 @@ class Departure:
 
     def add(self, record: MeanRecord, ratio: float, expected: float) -> None:
         """Add a record, with its ratio to the nearest normal mean, and with the typical mean."""
+        self.records += 1
         self.total += record.mean
         self.expected += expected
         self._levels.append(record.mean)

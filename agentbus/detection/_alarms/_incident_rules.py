@@ -86,9 +86,7 @@ class IncidentRules:
             if (change := self._change(subject, now, clock_s))
         }
         has_quorum = bool(changes) and table.is_reporter and table.has_quorum(now)
-        # The changes that a node sees while it is cut off must settle again afterwards.
-        earlier = table.pending_since if has_quorum or not table.may_be_cut_off else {}
-        table.pending_since = {key: earlier.get(key, now) for key in changes}
+        table.pending_since = {key: table.pending_since.get(key, now) for key in changes}
         return [
             with_reading(replace(change, id=change.id or self._new_id()), table.streams(change.metric))
             for key, change in changes.items()

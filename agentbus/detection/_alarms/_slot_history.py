@@ -102,6 +102,9 @@ class SlotHistory:
         for values in (self.series.means, self.series.departures):
             values[:] = array("d", [factor * each for each in values])
 
+    def weekly_mean(self) -> float:
+        return fmean([each for each in self.series.means[-WEEK:] if not isnan(each)] or [0.0])
+
     def weekly(self, interval_s: float, noise: NoiseModel) -> Expectation | None:
         """Return what this time of the week usually has, or None in the first week."""
         reach = _reach(interval_s)
@@ -157,15 +160,7 @@ class SlotHistory:
             any(abs(self._start_of(each, departure) - age - started) <= START_SLOTS for each in matches(age))
             for age in WEEKS
         )
-        if weeks >= WEEKS_OF_THREE or recurs_daily(lambda age: bool(matches(age))):
-            return True
-
-        def had_level(age: int) -> bool:
-            mean = self.series.means[-1 - age]
-            return abs(departure) / 1.5 <= mean <= 1.5 * abs(departure) or bool(matches(age))
-
-        # On some days, a new schedule was too mild to be a departure, and was learned as the normal mean.
-        return had_level(WEEK) and recurs_daily(had_level)
+        return weeks >= WEEKS_OF_THREE or recurs_daily(lambda age: bool(matches(age)))
 
     def _start_of(self, age: int, departure: float) -> int:
         """Return the age of the first slot of an earlier departure in the same direction."""

@@ -119,7 +119,9 @@ def _with_second_part(profile: StreamProfile, body: bytes) -> StreamProfile | No
 def _with_derived_means(profile: StreamProfile) -> StreamProfile:
     """Format 1 has no means, so the middle between the lowest and the highest level of a slot stands in for them."""
     slots = unknown_series()
-    slots.means[:] = array("d", [max((low + high) / 2, 0.0) for low, high in zip(profile.lows, profile.highs, strict=True)])
+    slots.means[:] = array(
+        "d", [max((low + high) / 2, 0.0) for low, high in zip(profile.lows, profile.highs, strict=True)]
+    )
     return profile._replace(learned=_untrained(slots))
 
 

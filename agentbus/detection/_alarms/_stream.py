@@ -57,6 +57,7 @@ class WatchedStream:
         self._departures = DepartureDetector(0)
         self._silence = SilenceDetector(window_s, silent_s)
         self._inherited: InheritedAlarm | None = None
+        self._started_s = inf  # the clock at the first call of `note_fleet`
         self._noted_id = ""  # of the last incident that this stream has been compared with
         self._is_cleared = False  # whether that incident does not affect this stream
         self._began_faulty = False  # whether the tracker has learned its level during a fault
@@ -75,7 +76,9 @@ class WatchedStream:
         self._alarm, self._alarm_at, self._records_left = "", -inf, 0
         self._arrivals = 0  # since the last call of `poll`
         self._timestamp_s = nan  # at the start of the current pause
-        self._normal_rate: tuple[int, float | None] | None = None  # a slot, and its normal number of readings per second
+        self._normal_rate: tuple[int, float | None] | None = (
+            None  # a slot, and its normal number of readings per second
+        )
 
     @property
     def archive(self) -> LevelArchive:
@@ -114,15 +117,18 @@ class WatchedStream:
     def note_fleet(self, nodes: int, incident: IncidentRecord | None, clock_s: float) -> None:
         """Note how many live nodes watch the metric, and its open incident, which a new stream may continue."""
         self._nodes = nodes
+        self._started_s = min(self._started_s, clock_s)
         self.has_news |= bool(self.archive.lows) and _identity(incident) != _identity(self.incident)
         self.incident = incident
         if incident is None or incident.id == self._noted_id or not self.archive.lows:
             return
         self._noted_id = incident.id
-        if not self._is_new or self._alarm_lasts(inf):
+        if incident.started_s > self._started_s or not self._is_new or self._alarm_lasts(inf):
             return
         self._is_cleared = True
         if incident.kind == SILENT or (reading := incident.reading) is None:
+            return
+        if incident.kind == ANOMALY and not reading.is_unusual:
             return
         age_s = max(0.0, clock_s - incident.started_s)
         is_judged = incident.kind == ANOMALY and not self._has_detector and not self._is_signed
@@ -291,7 +297,11 @@ class WatchedStream:
             return None
         if kind == ANOMALY:
             return self._evidence
-        return self._anomalies.reading(self._value) if self._anomalies.has_readings else self._departures.reading(self._value)
+        return (
+            self._anomalies.reading(self._value)
+            if self._anomalies.has_readings
+            else self._departures.reading(self._value)
+        )
 
     def _alarm_state(self, now: float) -> StreamState:
         arrivals, self._arrivals = self._arrivals, 0

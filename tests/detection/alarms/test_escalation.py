@@ -30,6 +30,9 @@ class Tables:
 
     def set(self, node, **metrics):
         self.tables[node].set_own(metrics)
+        self.exchange(node)
+
+    def exchange(self, node):
         sender, receiver = self.tables[node], self.reporter
         if sender is not receiver:
             packet = sender.start_round(confirm=False)[0][1]
@@ -37,6 +40,8 @@ class Tables:
                 sender, receiver = receiver, sender
 
     def events(self):
+        for node in self.reporter._live:
+            self.exchange(node)
         for node, packet in self.reporter.start_round(confirm=True):
             self.tables[node].set_members(self.reporter._live, 0.0)
             self.reporter.receive(self.tables[node].receive(packet))
@@ -96,7 +101,7 @@ def test_a_gradual_outage_within_the_daily_range_is_found(phase):
 
 @pytest.mark.parametrize(("start", "factor"), [(60, 1.2), (600, 0.8), (650, 4)])
 def test_the_daily_cycle_does_not_escalate_a_step(start, factor):
-    found = events(daily([1] * start + [factor] * 300), interval_s=300, noise=1)
+    found = events(daily([1] * start + [factor] * 340), interval_s=300, noise=1)
     assert states(found) == ["started", "ended"]
 
 

@@ -145,6 +145,7 @@ def test_a_profile_is_restored_when_a_wrong_clock_is_corrected():
 def test_profiles_are_small_are_written_rarely_and_expire():
     async def run(sim):
         alarms, bucket = await train(sim), await bucket_of(sim)
+        await sim.sleep(20)  # The end of the backup's incident is saved too.
         index, profile = await bucket.entries()
         assert PLACES * (len(index.value) + len(profile.value) + MAX_INCIDENT_BYTES + 400) < 20 << 20
         for minute in range(30):

@@ -38,9 +38,9 @@ def test_each_shift_is_an_alarm_for_as_long_as_it_lasts(factor):
     assert {*found[:100], *found[170:350], *found[420:]} == {""}
 
 
-def test_a_permanent_shift_becomes_normal():
+def test_a_permanent_shift_becomes_normal_after_a_day():
     found = kinds([value + 500 * (number > 100) for number, value in enumerate(cycle())])
-    assert (found[200], set(found[250:])) == ("anomaly", {""})
+    assert (found[380], set(found[420:])) == ("anomaly", {""})
 
 
 @pytest.mark.parametrize("glitch", [nan, inf, -1e9, 0.0])
