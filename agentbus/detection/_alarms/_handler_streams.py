@@ -12,12 +12,15 @@ from dataclasses import dataclass
 from math import inf
 
 from ._machine import HANDLERS
-from ._model import ANOMALY, IncidentRecord, Reading, StreamState
+from ._model import ANOMALY, LEARNING, IncidentRecord, Reading, StreamState
 from ._stream import WatchedStream
 
 INTERVAL_S = 6.0
 """An alarm needs six intervals, and must be reported within a minute."""
 HANG_SEVERITY = 4.0
+MISSED_BURSTS = 16.0
+"""The further bursts of calls that must be missing after a rate has fallen. A single call is a burst too."""
+BURST_MEMORY = 200
 SLACK_S = 0.001
 """A mean duration that has risen by less is no incident, because a busy event loop causes such a rise too."""
 
@@ -48,6 +51,45 @@ class HandlerStream(WatchedStream):
 
     def note_fleet(self, nodes: int, incident: IncidentRecord | None, clock_s: float) -> None:
         super().note_fleet(0, incident, clock_s)
+
+
+class RateStream(HandlerStream):
+    """The calls of a second. Calls often come in bursts, so a fall counts only when it is more than a long pause."""
+
+    def __init__(self, window_s: float) -> None:
+        super().__init__(window_s)
+        self._missed = 0.0  # the bursts that are missing since the start of the alarm
+        self._previous: float | None = None  # the rate of the last interval
+        self._squares = 0.0  # This and the next field are decaying sums, whose ratio is the size of a burst.
+        self._rates = 0.0
+
+    def add(self, calls: int, clock_s: float, now: float) -> None:
+        rate = calls / INTERVAL_S
+        self.observe_batch(clock_s, 1, rate, now)
+        if (departure := self._departures.departure) is None:
+            self._learn_bursts(rate)
+        elif self._missed < MISSED_BURSTS and not departure.is_rise:
+            if (usual := self._departures.reading(rate).usual_low) > 0:
+                self._missed = max(0.0, self._missed + (usual - rate) / self._burst(usual))
+        self._previous = rate
+
+    def poll(self, now: float) -> StreamState:
+        state = super().poll(now)
+        if state.kind == ANOMALY:
+            is_pause = state.severity < 0 and self._missed < MISSED_BURSTS
+            return StreamState(LEARNING) if is_pause else state  # This neither starts nor ends an incident.
+        if self._departures.departure is None:
+            self._missed = 0.0
+        return state
+
+    def _learn_bursts(self, rate: float) -> None:
+        if self._previous is not None and (rate or self._previous):
+            self._squares += (rate - self._previous) ** 2 / 2 - self._squares / BURST_MEMORY
+            self._rates += rate - self._rates / BURST_MEMORY
+
+    def _burst(self, usual: float) -> float:
+        """Return the size of a burst, which is the variance divided by the mean. A new process has only the profile."""
+        return max(self._departures.noise.error(usual, 1) ** 2 / usual, self._squares / (self._rates or inf))
 
 
 class RisingStream(HandlerStream):
@@ -88,7 +130,7 @@ class HandlerStreams:
     """The three streams of one handler."""
 
     def __init__(self, window_s: float) -> None:
-        self.rate = HandlerStream(window_s)
+        self.rate = RateStream(window_s)
         self.errors = RisingStream(window_s, 0.0)
         self.duration = RisingStream(window_s, SLACK_S)
         self._busy_s = 0.0  # of calls that have not ended, such as turns that wait
@@ -148,7 +190,7 @@ class HandlerMetrics:
     def observe_rates(self, clock_s: float, now: float, *, is_complete: bool = True) -> None:
         """Score the calls of all nodes in the last interval. An incomplete interval is discarded."""
         for handler, streams in self.handlers.items() if is_complete else ():
-            streams.rate.observe_batch(clock_s, 1, self._calls[handler] / INTERVAL_S, now)
+            streams.rate.add(self._calls[handler], clock_s, now)
         self._calls.clear()
 
     def _start(self, handler: str) -> HandlerStreams | None:

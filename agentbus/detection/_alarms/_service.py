@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from math import inf, isfinite, nan
 from typing import ClassVar, NamedTuple
@@ -15,12 +16,16 @@ from ...agents._decorators import every, on, on_start, on_stop
 from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
 from ...errors import ConfigurationError, DeadlineExceeded, NotConnected
+from ...wire.v1.alarms_pb2 import HandlerCalls, IncidentStored
 from ..detectors import Detector, make
 from ._codec import AlarmGossip, Incident, decode, decode_incident, encode, encode_incident
+from ._fleet_view import OwnStreams
+from ._handler_streams import HandlerMetrics
+from ._handler_watch import HandlerWatch
 from ._incident_outbox import IncidentOutbox
 from ._incident_rules import IncidentRules
 from ._machine import AlarmTable
-from ._model import ANOMALY, ENDED, FLEET, KINDS, MAX_METRICS, MAX_NAME, AlarmStatus, IncidentRecord
+from ._model import KINDS, MAX_METRICS, MAX_NAME, AlarmStatus, IncidentRecord
 from ._profile_store import ProfileStore
 from ._reports import open_incidents, problems, some_names
 from ._stream import WatchedStream
@@ -70,23 +75,21 @@ class Alarms(Agent):
     * A profile is stored once an hour and when the node stops, and expires after three weeks. Without JetStream or the
       permission to write the bucket, the agent logs one warning, and learns in memory only. A damaged profile is
       learned again.
-    * The profiles take at most 8 MiB, which is enough for 1,000 streams. In a larger fleet, each metric keeps at least
+    * The profiles take at most 20 MiB, which is enough for 1,000 streams. In a larger fleet, each metric keeps at least
       one profile, which the other nodes copy.
-    * A restored profile is scaled to match the first three to seven readings, after which a drop to half of the level
-      is reported. The profile of a metric with negative values is not scaled, so a replacement with much larger jumps
-      must learn them again. Without a stored profile, the first 47 readings raise no alarm.
+    * A restored profile applies from the first reading. Without one, the first 24 to 47 readings raise no alarm.
 
     The built-in rules can miss these anomalies:
 
     * An outage that both starts and ends gradually is learned as a quiet period. That can hide a gradual outage at the
       same time in the following week.
     * An outage within about half an hour of a scheduled drop can be reported late, or be mistaken for that drop.
-    * An outage that starts with a node's first reading counts as normal, unless the stream stays near zero for 20
-      minutes.
-    * A shift by less than half, or any shift of a negative metric, can be missed in the first 48 readings of a process.
-      Its recovery then starts an incident.
+    * A shift by less than a factor of two, or any shift of a negative metric, can be missed in the first 48 readings of
+      a process. Its recovery then starts an incident.
+    * A count that falls just when fewer nodes start to share it can be mistaken for the new share.
 
     Args:
+        handlers: Whether to watch the rate, the errors and the duration of each of your handlers on this node.
         window_s: How long an alarm stays active after the record that raised it, at least 5 s. An anomaly also
             stays active until the stream has had 8 further records.
     """
@@ -96,13 +99,19 @@ class Alarms(Agent):
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 
-    def __init__(self, *, window_s: float = 10.0) -> None:
+    def __init__(self, *, handlers: bool = False, window_s: float = 10.0) -> None:
         self._window_s = number("window_s", window_s)
         if not MIN_WINDOW_S <= self._window_s < inf:
             raise ConfigurationError(f"window_s={window_s} is out of range. Use a finite time of at least 5 seconds.")
         self._streams: dict[str, WatchedStream] = {}
+        self._own = OwnStreams()
         self._profiles = ProfileStore()
         self._outbox = IncidentOutbox()
+        self._handlers: HandlerWatch | None = None
+        if type(handlers) is not bool:
+            raise ConfigurationError(f"handlers={shown(handlers)} is invalid. Pass True or False.")
+        if handlers:
+            self._handlers = HandlerWatch(HandlerMetrics(self._window_s, self._watch_streams, self.unwatch))
         self._warned = False
         self._running: RunningAlarms | None = None
 
@@ -148,7 +157,8 @@ class Alarms(Agent):
         * The level is 1.5 widths outside its usual range, even without a jump. This rule needs 130 readings, and also a
           day of data if the readings are 20 s or more apart.
         * The level falls to a third of the normal level for the time of day, even gradually.
-        * After a week of data, the level is half or twice the usual level for the time of the week.
+        * The mean is about half or twice the normal mean for the time of the week, for at least 6 readings. Only this
+          rule applies to the readings of single requests, which are averaged over 5 s.
 
         Args:
             metric: The name, in at most 200 bytes of printable characters.
@@ -157,7 +167,8 @@ class Alarms(Agent):
             threshold: The lowest score of `detector` that is an alarm.
             silent_s: The stream is silent after this many seconds without a reading. The default is ten usual
                 intervals, but at least `window_s`, and at least 15 minutes for the first readings. ``math.inf``
-                disables this alarm while the node runs.
+                disables this alarm while the node runs. By default, only hours that normally have readings count, and
+                readings at random times are silent after at least a minute and 16 missing readings.
             stuck_records: The stream is stuck after this many equal readings in a row. By default, a stream that has
                 changed 24 times is stuck after 12 equal readings, plus four times its longest earlier repetition. A
                 stream may rest at a minimum or maximum at which it has rested before, and at times at which it usually
@@ -216,7 +227,9 @@ class Alarms(Agent):
             with suppress(NotConnected, DeadlineExceeded):
                 for node, packet in self._running.table.leave():
                     await ctx.publish(encode(packet), topic=node, timeout_s=ROUND_S)
-            await self._outbox.store(self._running.ctx, ROUND_S)
+            if self._handlers is not None:
+                await self._handlers.hand_over(ctx)
+            await self._outbox.store(self._running.ctx, ROUND_S, is_last_chance=True)
         self._running = None
         await self._profiles.close(ctx)
 
@@ -231,10 +244,7 @@ class Alarms(Agent):
             ctx.log.warning("alarms are not shared with other nodes", remedy="also host Membership() on each node")
         self._profiles.poll(self._running.ctx)
         _update_members(table, ctx)
-        if table.is_reporter and not table.may_be_cut_off:
-            self._outbox.take_over(now)
-        self._note_fleet_incidents(table)
-        table.set_own({metric: stream.poll(now) for metric, stream in self._streams.items()})
+        self._own.synchronize(self._streams, table, now, ctx.clock())
         with suppress(NotConnected, DeadlineExceeded):  # The next round tries again.
             for incident in rules.due(now, ctx.clock()):
                 await self._report(incident, table, ctx)
@@ -246,6 +256,18 @@ class Alarms(Agent):
         """Store the reports for durable subscribers. Gossip must not wait for this."""
         if self._running is not None:
             await self._outbox.store(self._running.ctx, STORE_S)
+
+    @every(1.0, immediately=True)
+    async def watch_handlers(self, ctx: Context) -> None:
+        """Read the counters of this node's handlers."""
+        if self._handlers is not None:
+            await self._handlers.poll(ctx)
+
+    @on(HandlerCalls, mailbox=4_096, overflow="drop_oldest")
+    async def count_calls(self, message: HandlerCalls, ctx: Context) -> None:
+        """Add another node's calls to the rates of the fleet."""
+        if self._handlers is not None and ctx.sender == ctx.me and message.node != ctx.node:
+            self._handlers.metrics.add_remote(message.calls)
 
     @on(AlarmGossip, topic="{node}", mailbox=1_024, overflow="drop_oldest")
     async def exchange(self, message: AlarmGossip, ctx: Context) -> None:
@@ -264,13 +286,21 @@ class Alarms(Agent):
         """Record a report at once, so that it is not repeated if its sender fails before the next round."""
         if self._running is not None and ctx.sender == ctx.me and (incident := decode_incident(message)):
             self._running.table.record(incident)
-            if not self._running.table.is_reporter:
-                self._outbox.remember(message, ctx.now())
+            self._outbox.remember(message, ctx.now())
 
-    def _note_fleet_incidents(self, table: AlarmTable) -> None:
-        for each in table.incidents.values():
-            if each.state != ENDED and (each.kind, each.scope) == (ANOMALY, FLEET) and each.metric in self._streams:
-                self._streams[each.metric].note_incident(1 if each.rise > each.fall else -1)
+    @on(IncidentStored, mailbox=4_096, overflow="drop_oldest")
+    async def note_stored(self, message: IncidentStored, ctx: Context) -> None:
+        """Forget a report that some node has stored."""
+        if ctx.sender == ctx.me:
+            self._outbox.discard(message)
+
+    def _watch_streams(self, streams: Mapping[str, WatchedStream]) -> bool:
+        if len(self._streams) + len(streams) > MAX_METRICS:
+            return False
+        for metric, stream in streams.items():
+            self._streams[metric] = stream
+            self._profiles.watch(metric, stream)
+        return True
 
     async def _report(self, incident: IncidentRecord, table: AlarmTable, ctx: Context) -> None:
         known = table.incidents.get(incident.subject)
