@@ -9,7 +9,7 @@ faults are a shift of 50% on one node, a shift on all nodes, and a stuck sensor.
 
 For outages, one node watches synthetic rates that lose 80% suddenly or gradually, and healthy rates.
 
-For weeks, a node that is replaced on each working day watches 14 kinds of stream for six weeks. For deployments,
+For weeks, a node that is replaced on each working day watches twelve kinds of stream for six weeks. For deployments,
 an outage starts while a node is replaced every 2 s. With --nab, a node watches the real files of that corpus.
 """
 

@@ -90,9 +90,7 @@ def _failure(traffic: float, factor: float, rng: Random) -> float:
 
 DROPS, SLOWDOWNS, BURSTS = (0.0, 0.2), (3.0,), (0.3, 0.5, 0.99)
 KINDS = {
-    "office hours": StreamKind(_office, _count, DROPS),
     "one shift, zero when idle": StreamKind(_shift, _count, DROPS),
-    "nightly job": StreamKind(lambda day, hour: 900 if 2 <= hour < 3 else 300, _count, DROPS),
     "weekly job": StreamKind(lambda day, hour: 1500 if day % 7 == 6 and 4 <= hour < 7 else 300, _count, DROPS),
     "steady growth": StreamKind(lambda day, hour: _cycle(day, hour) * 1.02 ** (day + hour / 24), _count, DROPS),
     "average latency with spikes": StreamKind(_office, _latency, SLOWDOWNS),

@@ -427,8 +427,8 @@ class DepartureDetector:
                 self._rescale(share)
 
     def _learn_scatter(self) -> None:
-        expected, mean = self._weekly or self._most_days and self._expectation(), self.history.series.means[-1]
-        if not expected or self.departure or isnan(mean):
+        expected, mean = self._expectation(), self.history.series.means[-1]
+        if not (self._weekly or self._most_days) or self.departure or isnan(mean):
             return
         nearest = min(max(mean, expected.low), expected.high)
         error = 2 * self.noise.error(max(mean, nearest), max(1.0, self.history.series.counts[-1]))

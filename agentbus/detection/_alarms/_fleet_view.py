@@ -10,7 +10,7 @@ from ._model import ENDED, KINDS, IncidentRecord, StreamState
 from ._stream import WatchedStream
 
 FAREWELL_S = 5.0
-"""For this long, an unwatched stream with an alarm appears as recovered. A stream that just vanishes ends no incident."""
+"""For this long, an unwatched stream appears as recovered, because a stream that just vanishes ends no incident."""
 
 
 class OwnStreams:

@@ -50,7 +50,7 @@ class NoiseModel:
                 self.unit = step
 
     def learn(self, before: float, record: MeanRecord, after: float, level: float) -> None:
-        """Learn from a normal record and its neighbors. The product of the two distances is 0 at a step of the level."""
+        """Learn from a normal record and its neighbors. At a step, the product of the two distances is 0."""
         if level <= TINY:
             return
         variance = (record.mean - before) / level * ((record.mean - after) / level)

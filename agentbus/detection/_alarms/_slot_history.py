@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Sequence
+from itertools import combinations
 from math import ceil, isnan, nan
 from statistics import fmean, median
 from typing import NamedTuple
 
 from ._level_archive import DAY, SLOT_S, SLOTS, WEEK
 from ._noise import TINY, NoiseModel
-from ._schedule import DAYS, DAYS_IN_A_ROW, SLOW_S, WEEKS, WEEKS_OF_THREE, recurs_daily
+from ._schedule import DAYS, DAYS_IN_A_ROW, SLOW_S, WEEKS, recurs_daily
 
 START_SLOTS = 2
 """The starts of a weekly departure may differ by this many slots."""
@@ -149,18 +150,15 @@ class SlotHistory:
     def is_scheduled(self, departure: float, interval_s: float) -> bool:
         """Return whether enough earlier days had a departure of at least half this size at about this time."""
         reach = _reach(interval_s)
-        started = self._start_of(0, departure)
 
         def matches(age: int) -> list[int]:
             ages = range(age - reach, min(age + reach + 1, SLOTS))
             return [each for each in ages if _explains(self.series.departures[-1 - each], departure)]
 
         # Two outages that merely overlap are no weekly pause.
-        weeks = sum(
-            any(abs(self._start_of(each, departure) - age - started) <= START_SLOTS for each in matches(age))
-            for age in WEEKS
-        )
-        return weeks >= WEEKS_OF_THREE or recurs_daily(lambda age: bool(matches(age)))
+        starts = [self._start_of(found[-1], departure) - age for age in WEEKS if (found := matches(age))]
+        is_weekly = any(abs(first - second) <= START_SLOTS for first, second in combinations(starts, 2))
+        return is_weekly or recurs_daily(lambda age: bool(matches(age)))
 
     def _start_of(self, age: int, departure: float) -> int:
         """Return the age of the first slot of an earlier departure in the same direction."""
