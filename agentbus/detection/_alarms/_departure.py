@@ -289,7 +289,9 @@ class DepartureDetector:
 
     def _accumulate(self, record: MeanRecord) -> None:
         expected = self._expectation()
-        limits = [each.evidence_limit for each in self._bursts]
+        falls, rises = self._bursts
+        # A schedule that is still being learned also causes runs of low records, and must not delay an outage much.
+        limits = max(falls.evidence_limit, self._threshold / (1.5 * RECORDS)), rises.evidence_limit
         self._sums = [
             max(0.0, total + min(self._limited(self._evidence(record, factor, expected)), limits[factor > 1]))
             for total, factor in zip(self._sums, FACTORS, strict=True)

@@ -19,6 +19,8 @@ from ._schedule import DAYS, DAYS_IN_A_ROW, SLOW_S, WEEKS, recurs_daily
 
 START_SLOTS = 2
 """The starts of a weekly departure may differ by this many slots."""
+LONG_SLOTS = DAY // 4
+"""The first hours of a longer weekly departure may have become normal, so that it starts later today."""
 
 
 class SlotSeries(NamedTuple):
@@ -110,6 +112,9 @@ class SlotHistory:
         """Return what this time of the week usually has, or None in the first week."""
         reach = _reach(interval_s)
         weeks = [self._around(age, reach, self._growth_since(age)) for age in WEEKS]
+        weeks = [
+            week if any(week) else self._departed(age, reach, weeks) for age, week in zip(WEEKS, weeks, strict=True)
+        ]
         known = sum(map(any, weeks))
         if not known:
             return None
@@ -157,7 +162,11 @@ class SlotHistory:
 
         # Two outages that merely overlap are no weekly pause.
         starts = [self._start_of(found[-1], departure) - age for age in WEEKS if (found := matches(age))]
-        is_weekly = any(abs(first - second) <= START_SLOTS for first, second in combinations(starts, 2))
+        today = self._start_of(0, departure)
+        is_weekly = any(
+            abs(first - second) <= START_SLOTS and (abs(first - today) <= START_SLOTS or first > LONG_SLOTS)
+            for first, second in combinations(starts, 2)
+        )
         return is_weekly or recurs_daily(lambda age: bool(matches(age)))
 
     def _start_of(self, age: int, departure: float) -> int:
@@ -175,6 +184,13 @@ class SlotHistory:
             else None
             for each in range(age - reach, age + reach + 1)
         ]
+
+    def _departed(self, age: int, reach: int, weeks: list[list[SlotMean | None]]) -> list[SlotMean | None]:
+        """A departure in the first week may be a busy Saturday. It counts as normal if a later week agrees with it."""
+        level, readings = abs(self.series.departures[-1 - age]), max(1.0, self.series.counts[-1 - age])
+        later = [each.mean for week in weeks if (each := week[reach])] or [abs(self.series.departures[-1 - WEEK])]
+        agrees = age > WEEK and all(each / 2 <= level <= 2 * each for each in later)
+        return [SlotMean(level, readings) if agrees and not offset else None for offset in range(-reach, reach + 1)]
 
     def _day_columns(self, reach: int) -> list[list[SlotMean]]:
         days = [self._around(age, reach, 1.0) for age in DAYS[:-1]]

@@ -275,14 +275,17 @@ class WatchedStream:
 
     def _describe_anomaly(self, value: float, *, is_changed: bool) -> None:
         departure = self._departures.alarm
-        if is_changed and not self._began_faulty:
+        # An earlier fault can distort the tracker's baseline, but not the weekly means.
+        is_measured = departure is not None and self._departures.knows_week and not self._has_detector
+        if is_changed and not self._began_faulty and not is_measured:
             self._evidence = self._anomalies.evidence(value)
             self._severity = self._anomalies.severity
         elif departure and not self._has_detector:
             if not departure.doubt or self._evidence is None:
                 self._evidence = self._departures.reading(departure.level)
             # The two measures differ, so a change of the measure must not look like an escalation.
-            if departure.severity != self._departure_severity or not self._severity:
+            is_similar = 0.4 < self._severity / departure.severity < 2.5
+            if not is_similar and (departure.severity != self._departure_severity or not self._severity):
                 self._severity = departure.severity
         elif self._inherited and self._inherited.is_confirmed:
             self._evidence = self._inherited.reading
