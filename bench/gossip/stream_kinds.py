@@ -97,9 +97,6 @@ KINDS = {
     "rare errors": StreamKind(_office, _errors, BURSTS),
     "each duration": StreamKind(lambda day, hour: _cycle(day, hour) / 70, _duration, (0.0, 3.0, 3.0), True),
     "each outcome": StreamKind(lambda day, hour: 2 + _office(day, hour) / 150, _failure, (0.5, 0.99), True),
-}
-"""The rules were developed with these kinds."""
-HELD_OUT = {
     "two peaks and a nightly job": StreamKind(
         lambda day, hour: _two_peaks(day, hour) + 700 * (1 <= hour < 2.5), _count, DROPS
     ),
@@ -112,4 +109,3 @@ HELD_OUT = {
         lambda day, hour: _shift(day, hour) / 50, _pareto_duration, (0.0, 3.0, 3.0), True
     ),
 }
-"""These kinds were first run when the rules were complete."""

@@ -24,7 +24,7 @@ from agentbus.detection._alarms._stored_profile import decode_profile, encode_pr
 from agentbus.detection._alarms._stream import WatchedStream
 from bench.membership.figure import Line
 
-from .stream_kinds import DAY_S, HELD_OUT, HOUR_S, KINDS, StreamKind, poisson, works
+from .stream_kinds import DAY_S, HOUR_S, KINDS, StreamKind, poisson, works
 
 try:
     from agentbus.detection._alarms._fleet_view import OwnStreams
@@ -107,7 +107,7 @@ class WatchingFleet:
             sender, receiver = receiver, sender
 
 
-def run(seeds: range, kinds: Mapping[str, StreamKind] = KINDS | HELD_OUT) -> Iterator[Line]:
+def run(seeds: range, kinds: Mapping[str, StreamKind] = KINDS) -> Iterator[Line]:
     totals: Counter[str] = Counter()
     for name, kind in kinds.items():
         counts = sum((replay(kind, Random(f"{name} {seed}")) for seed in seeds), Counter[str]())

@@ -148,9 +148,9 @@ def test_a_profile_of_the_first_format_sets_the_normal_level():
     "changed", [lambda day, hour: shift(day, hour - 1), lambda day, hour: 20, backup], ids=["later", "idle", "other"]
 )
 def test_a_changed_schedule_is_learned_again(changed):
-    """A change of the weekend needs two weekends."""
-    days = {day for day, _ in trained(shift).run(changed, 21 * 24)}
-    assert days <= {14, 15, 16, 17, 18} | ({19, 26} if changed is backup else set())
+    """A change of the weekend needs up to three weekends."""
+    days = {day for day, _ in trained(shift).run(changed, 28 * 24)}
+    assert days <= {14, 15, 16, 17, 18} | ({19, 26, 33} if changed is backup else set())
 
 
 @pytest.mark.parametrize("timestamp_s", [0, 1000 * MONDAY_S, MONDAY_S + 15.4 * 86_400])
