@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from math import exp, log, sin, sqrt, tau
 from random import Random
-from typing import NamedTuple
+
 
 HOUR_S, DAY_S = 3600, 86_400
-Shape = Callable[[int, float], float]
-"""A mean, by the day and the hour."""
 
 
-class StreamKind(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class StreamKind:
     """One kind of stream.
 
     Attributes:
@@ -22,7 +22,7 @@ class StreamKind(NamedTuple):
         is_per_request: Whether each request is a reading. Otherwise, there is a reading every five minutes.
     """
 
-    traffic: Shape
+    traffic: Callable[[int, float], float]
     reading: Callable[[float, float, Random], float]
     factors: tuple[float, ...]
     is_per_request: bool = False
@@ -89,7 +89,7 @@ def _failure(traffic: float, factor: float, rng: Random) -> float:
 
 
 DROPS, SLOWDOWNS, BURSTS = (0.0, 0.2), (3.0,), (0.3, 0.5, 0.99)
-KINDS = {
+KINDS: dict[str, StreamKind] = {
     "one shift, zero when idle": StreamKind(_shift, _count, DROPS),
     "weekly job": StreamKind(lambda day, hour: 1500 if day % 7 == 6 and 4 <= hour < 7 else 300, _count, DROPS),
     "steady growth": StreamKind(lambda day, hour: _cycle(day, hour) * 1.02 ** (day + hour / 24), _count, DROPS),

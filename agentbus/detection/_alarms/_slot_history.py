@@ -118,7 +118,7 @@ class SlotHistory:
         known = sum(map(any, weeks))
         if not known:
             return None
-        columns = [list(filter(None, column)) for column in zip(*weeks, strict=True)]
+        columns = [[each for each in column if each] for column in zip(*weeks, strict=True)]
         bounds = [each for column in columns for each in (column if len(column) < len(WEEKS) else [sorted(column)[1]])]
         if known == 1:  # The only week may have had a fault that was not found.
             bounds += [sorted(column)[len(column) // 2] for column in self._day_columns(reach) if column]
@@ -194,7 +194,7 @@ class SlotHistory:
 
     def _day_columns(self, reach: int) -> list[list[SlotMean]]:
         days = [self._around(age, reach, 1.0) for age in DAYS[:-1]]
-        return [list(filter(None, column)) for column in zip(*days, strict=True)]
+        return [[each for each in column if each] for column in zip(*days, strict=True)]
 
     def _mean_counts(self, ages: Sequence[int], width: int) -> list[float]:
         ends = [SLOTS - age + width // 2 for age in ages]
