@@ -66,6 +66,7 @@ class RateStream(HandlerStream):
     def add(self, calls: int, clock_s: float, now: float) -> None:
         rate = calls / INTERVAL_S
         self.observe_batch(clock_s, 1, rate, now)
+        self._departures.noise.unit = 1 / INTERVAL_S  # A constant rate would never reveal the size of one call.
         if (departure := self._departures.departure) is None:
             self._learn_bursts(rate)
         elif self._missed < MISSED_BURSTS and not departure.is_rise:
@@ -145,6 +146,8 @@ class HandlerStreams:
         if work.calls:
             self.duration.observe_batch(clock_s, work.calls, self._busy_s, now)
             self._busy_s = 0.0
+        elif work.hang and self.duration.usual_high is not None:  # Only a stream with readings stores its incident.
+            self.duration.observe_batch(clock_s, 1, work.hang.value, now)
         # A hang outlasts its call, because healing cancels that call, and the next call needs time to be overdue.
         if work.hang or work.calls > work.errors:
             self.duration.hang = work.hang

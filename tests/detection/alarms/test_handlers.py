@@ -2,15 +2,19 @@
 
 import asyncio
 from contextlib import suppress
+from random import Random
 
 import pytest
 
-from agentbus import Agent, AgentBusError, Context, Message, cooperative, cron, every, on, rpc
+from agentbus import Agent, AgentBusError, Context, Message, Node, cooperative, cron, every, on, rpc
 from agentbus.detection import Alarms, Incident
+from agentbus.detection._alarms._handler_streams import RateStream
 from agentbus.entities import Entity, EntityContext
 from agentbus.errors import ConfigurationError
 from agentbus.membership import Membership
 from agentbus.testing import Simulation
+from bench._harness.nats_server import NatsServer
+from tests.monitoring.dashboard.test_dashboard import opened, problems, view
 
 WARM_S = 170
 """A stream without a profile needs 24 intervals."""
@@ -237,6 +241,70 @@ def test_the_rate_is_that_of_all_copies():
             assert await site.after(90) == ["shop.buy/rate started"]
 
     simulate(run)
+
+
+@pytest.mark.slow
+def test_a_release_that_hangs_from_its_first_call_pages_once():
+    async def run(sim):
+        async with Site(sim, 3, lambda node: node.publish(Bought())) as site:
+            await site.host("web-1", Depot(Health()))
+            assert await site.after(WARM_S) == []
+            await sim.stop("web-1")
+            await site.host("web-2", Depot(Health(1e6)))
+            assert "depot.note/duration_s started" in await site.after(60)
+            await sim.restart("web-2")
+            assert [each for each in await site.after(60) if each.startswith("depot.note/duration_s")] == []
+
+    simulate(run)
+
+
+@pytest.mark.slow
+def test_a_failover_is_no_incident():
+    class Till(Agent):
+        singleton = True
+
+        @every(0.2)
+        async def count(self, ctx: Context) -> None:
+            pass
+
+    async def run(sim):
+        async with Site(sim, 1e6) as site:
+            await site.host("a", Till())
+            await site.host("b", Till())
+            assert await site.after(WARM_S) == []
+            await sim.stop("a")
+            assert await site.after(60) == []
+
+    simulate(run)
+
+
+def test_a_pause_between_bursts_is_no_incident_but_a_long_pause_is():
+    stream, rng = RateStream(10.0), Random(1)
+
+    def has_alarm(number, calls):
+        stream.add(calls, 6.0 * number, 6.0 * number)
+        return stream.poll(6.0 * number).kind == "anomaly"
+
+    assert not any(has_alarm(number, rng.randrange(1, 20) * (rng.random() < 0.2)) for number in range(1_000))
+    assert not any(has_alarm(number, 0) for number in range(1_000, 1_080))
+    assert any(has_alarm(number, 0) for number in range(1_080, 1_300))
+
+
+@pytest.mark.slow
+async def test_the_dashboard_names_the_agent_and_the_handler(tmp_path):
+    class Poller(Agent):
+        @every(0.1, stuck_after_s=1.0)
+        async def poll(self, ctx: Context) -> None:
+            await asyncio.Event().wait()
+
+    key, server = "incident/anomaly/handlers/poller.poll/duration_s", NatsServer(tmp_path).start()
+    try:
+        node = Node(server.url, realm="shop", agents=[Membership(), Alarms(handlers=True), Poller()], drain_s=0.1)
+        async with node, opened(tmp_path, url=server.url) as page:
+            shown = problems(await view(page, "problems", lambda found: key in problems(found)))
+    finally:
+        server.stop(kill=True)
+    assert shown[key]["title"].startswith("The metric handlers/poller.poll/duration_s is anomalous")
 
 
 def test_a_failed_node_is_one_incident():
