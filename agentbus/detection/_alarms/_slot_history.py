@@ -64,6 +64,10 @@ class SlotHistory:
         self._weight = 0  # the number of readings in that mean
         self._growth: dict[int, float] = {}  # for each age in WEEKS, the factor by which the stream has grown since
 
+    @property
+    def knows_two_days(self) -> bool:
+        return sum(not isnan(self.series.means[-1 - age]) for age in DAYS) >= 2
+
     def move_to(self, slot: int) -> None:
         steps = min(slot - self.slot, SLOTS)
         for values, filler in zip(self.series, (nan, 0.0, nan), strict=True):
@@ -97,6 +101,9 @@ class SlotHistory:
     def scale(self, factor: float) -> None:
         for values in (self.series.means, self.series.departures):
             values[:] = array("d", [factor * each for each in values])
+
+    def weekly_mean(self) -> float:
+        return fmean([each for each in self.series.means[-WEEK:] if not isnan(each)] or [0.0])
 
     def weekly(self, interval_s: float, noise: NoiseModel) -> Expectation | None:
         """Return what this time of the week usually has, or None in the first week."""
