@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 from ..agents._agent import default_name_of
 from ..agents._behavior_specs import TURNS_OF, OnSpec, RpcSpec
 from ..agents._handler_context import Context
+from ..agents._wrapped_behaviors import is_application_work
 from ..observability._counters import Counters
 from ..runtime._behaviors._mistake_warnings import is_built_in
-from ..agents._wrapped_behaviors import is_application_work
 from ..runtime._lifecycle._agent_runner import AgentRunner
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 # pyright: reportPrivateUsage=false
 
-__all__ = ["AgentRunner", "CountedHandler", "Counters", "application_handlers", "default_name_of", "runners_of"]
+__all__ = ["AgentRunner", "Counters", "application_handlers", "default_name_of", "runners_of"]
 
 
 class CountedHandler(NamedTuple):

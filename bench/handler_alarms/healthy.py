@@ -88,7 +88,7 @@ class WatchingProcess:
     def __init__(self, earlier: WatchingProcess | None) -> None:
         self.streams: dict[str, WatchedStream] = {}
         self.metrics = HandlerMetrics(10.0, self._watch, self.streams.__delitem__)
-        self.stored = dict(earlier.stored) if earlier else {}
+        self.stored: dict[str, bytes] = dict(earlier.stored) if earlier else {}
         for metric, stream in earlier.streams.items() if earlier else ():
             if stream.archive.lows:
                 self.stored[metric] = encode_profile(stream.profile(), b"")

@@ -7,7 +7,15 @@ from dataclasses import asdict
 from math import isfinite
 from typing import Any
 
-from ...wire.v1.alarms_pb2 import AlarmGossip, Incident, MetricAlarm, NodeAlarms, PendingIncidentChange
+from ...wire.v1.alarms_pb2 import (
+    AlarmGossip,
+    HandlerCalls,
+    Incident,
+    IncidentStored,
+    MetricAlarm,
+    NodeAlarms,
+    PendingIncidentChange,
+)
 from ._model import (
     KINDS,
     LEARNING,
@@ -22,7 +30,16 @@ from ._model import (
     StreamState,
 )
 
-__all__ = ["AlarmGossip", "Incident", "decode", "decode_incident", "encode", "encode_incident"]
+__all__ = [
+    "AlarmGossip",
+    "HandlerCalls",
+    "Incident",
+    "IncidentStored",
+    "decode",
+    "decode_incident",
+    "encode",
+    "encode_incident",
+]
 
 MAX_REVISION = 1 << 62
 """The upper bound of revisions, which ensures that a next revision exists."""

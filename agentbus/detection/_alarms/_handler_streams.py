@@ -70,7 +70,8 @@ class RateStream(HandlerStream):
         if (departure := self._departures.departure) is None:
             self._learn_bursts(rate)
         elif self._missed < MISSED_BURSTS and not departure.is_rise:
-            if (usual := self._departures.reading(rate).usual_low) > 0:
+            usual = self._departures.reading(rate).usual_low
+            if usual > 0:
                 self._missed = max(0.0, self._missed + (usual - rate) / self._burst(usual))
         self._previous = rate
 

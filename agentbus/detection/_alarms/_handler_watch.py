@@ -18,7 +18,7 @@ from ..._lowlevel.handlers import AgentRunner, Counters, application_handlers, d
 from ..._lowlevel.workers import RunningHandler, RunningHandlers
 from ...agents._handler_context import Context
 from ...errors import DeadlineExceeded, NotConnected
-from ...wire.v1.alarms_pb2 import HandlerCalls
+from ._codec import HandlerCalls
 from ._handler_streams import INTERVAL_S, HandlerMetrics, HandlerWork
 from ._model import Reading
 

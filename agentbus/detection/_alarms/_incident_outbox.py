@@ -1,7 +1,7 @@
 """Publishes each report of an incident a second time, as a durable event.
 
 The live event must not wait for storage, whose outage may be the incident. Reports therefore wait here, in order, until
-the broker has stored them. The reporter may crash before that, so every node keeps the reports until some node announces
+the broker has stored them. The reporter may crash before that, so every node keeps the reports until a node announces
 that it has stored them. Without that announcement, the nodes store them under the same ids, and the broker drops the
 copies.
 """
@@ -13,7 +13,7 @@ from math import inf
 
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, Unauthorized, error_text
-from ...wire.v1.alarms_pb2 import Incident, IncidentStored
+from ._codec import Incident, IncidentStored
 
 CAPACITY = 4_096
 """The number of reports that can wait. Beyond it, the oldest report is dropped."""

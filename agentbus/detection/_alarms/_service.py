@@ -16,9 +16,17 @@ from ...agents._decorators import every, on, on_start, on_stop
 from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
 from ...errors import ConfigurationError, DeadlineExceeded, NotConnected
-from ...wire.v1.alarms_pb2 import HandlerCalls, IncidentStored
 from ..detectors import Detector, make
-from ._codec import AlarmGossip, Incident, decode, decode_incident, encode, encode_incident
+from ._codec import (
+    AlarmGossip,
+    HandlerCalls,
+    Incident,
+    IncidentStored,
+    decode,
+    decode_incident,
+    encode,
+    encode_incident,
+)
 from ._fleet_view import OwnStreams
 from ._handler_streams import HandlerMetrics
 from ._handler_watch import HandlerWatch
