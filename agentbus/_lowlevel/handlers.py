@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 # pyright: reportPrivateUsage=false
 
-__all__ = ["AgentRunner", "Counters", "application_handlers", "default_name_of", "runners_of"]
+__all__ = ["AgentRunner", "application_handlers", "default_name_of", "runners_of"]
 
 
 class CountedHandler(NamedTuple):

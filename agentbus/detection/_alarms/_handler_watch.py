@@ -14,7 +14,7 @@ from math import inf
 from typing import NamedTuple
 
 from ..._lowlevel import node_local
-from ..._lowlevel.handlers import AgentRunner, Counters, application_handlers, default_name_of, runners_of
+from ..._lowlevel.handlers import AgentRunner, application_handlers, default_name_of, runners_of
 from ..._lowlevel.workers import RunningHandler, RunningHandlers
 from ...agents._handler_context import Context
 from ...errors import DeadlineExceeded, NotConnected
@@ -37,11 +37,7 @@ class HandlerTotals(NamedTuple):
     calls: int = 0
     errors: int = 0
     busy_s: float = 0.0
-
-    @classmethod
-    def of(cls, counters: Counters) -> HandlerTotals:
-        errors = counters.errors + counters.expired
-        return cls(counters.handled + errors, errors, counters.busy_s)
+    is_shared: bool = True
 
 
 class HandlerWatch:
@@ -82,18 +78,14 @@ class HandlerWatch:
     async def _read(self, ctx: Context) -> dict[str, HandlerWork]:
         """Return the work since the last call, by ``AGENT.METHOD``."""
         names = _stable_names(runners_of(ctx))
-        earlier, self._totals = self._totals, {}
+        self._totals = {runner: self._totals.get(runner, {}) for runner in names}
         work: dict[str, HandlerWork] = {}
         for number, (runner, agent) in enumerate(names.items(), 1):
-            self._totals[runner] = totals = {}
-            shares: dict[str, bool] = {}
-            for method, counters, is_shared in application_handlers(runner):
-                parts = zip(totals.get(method, HandlerTotals()), HandlerTotals.of(counters), strict=True)
-                totals[method] = HandlerTotals._make(map(sum, parts))  # A method can have several decorators.
-                shares[method] = is_shared
-            for method, new in totals.items():
-                old = earlier.get(runner, {}).get(method, HandlerTotals())
-                done = work.setdefault(f"{agent}.{method}", HandlerWork(is_shared=shares[method], copies=0))
+            earlier = self._totals.get(runner, {})
+            self._totals[runner] = _totals_of(runner)
+            for method, new in self._totals[runner].items():
+                old = earlier.get(method, HandlerTotals())
+                done = work.setdefault(f"{agent}.{method}", HandlerWork(is_shared=new.is_shared, copies=0))
                 done.copies += 1
                 done.calls += new.calls - old.calls
                 done.errors += new.errors - old.errors
@@ -122,6 +114,19 @@ async def _publish_calls(work: Mapping[str, HandlerWork], ctx: Context) -> None:
     if calls := {handler: done.calls for handler, done in work.items() if done.is_shared and done.calls > 0}:
         with suppress(NotConnected, DeadlineExceeded):
             await ctx.publish(HandlerCalls(node=ctx.node, calls=calls), timeout_s=PUBLISH_S)
+
+
+def _totals_of(runner: AgentRunner) -> dict[str, HandlerTotals]:
+    """Return the totals by method. A method with several decorators has counters for each of them."""
+    totals: dict[str, HandlerTotals] = {}
+    for method, counters, is_shared in application_handlers(runner):
+        others = totals.get(method, HandlerTotals())
+        errors = counters.errors + counters.expired
+        calls = counters.handled + errors
+        totals[method] = HandlerTotals(
+            others.calls + calls, others.errors + errors, others.busy_s + counters.busy_s, is_shared
+        )
+    return totals
 
 
 def _stable_names(runners: list[AgentRunner]) -> dict[AgentRunner, str]:
