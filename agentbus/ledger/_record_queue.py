@@ -27,6 +27,7 @@ from ._codec import SPOKEN, join_parts, payload_user, write_record
 from ._merkle_tiles import MAX_ENTRY
 from ._model import Keep, Kind, Record
 from ._recording_rules import DECISION, Rules
+from ._wrapped_messages import WRAPPERS, Original, WrappedMessages
 
 _NO_CAUSE = Cause()
 
@@ -194,6 +195,7 @@ class RecordQueue:
         idle: Set while all accepted records are durable.
         has_room: Cleared when the queue is full, and set again when it is half empty.
         shut: The error that further records raise after the log has been closed.
+        wrapped: Finds the messages for which envelopes and references stand.
     """
 
     def __init__(self, rules: Rules, *, room: int, whole: int, clock: Callable[[], float]) -> None:
@@ -207,6 +209,7 @@ class RecordQueue:
         self.idle.set()
         self.has_room = asyncio.Event()
         self.has_room.set()
+        self.wrapped = WrappedMessages()
         self._rules = rules
         self._room = room
         self._whole = whole
@@ -274,6 +277,9 @@ class RecordQueue:
         """Adds the messages of a frame that is being sent, except those of one agent."""
         if self._answers and frame.type == FAILURE_TYPE:
             self._add_answers(self._answers.fail(subject, frame))
+        if frame.type in WRAPPERS:
+            self._take_wrapped(subject, frame, but)
+            return
         keep = self._rules.keep(Kind.SENT, subject, frame.type)
         if keep is Keep.NOTHING:
             return
@@ -281,9 +287,16 @@ class RecordQueue:
             longest = min(self._whole, self.max_entry - FACTS)
             self._add_answers(self._answers.take(subject, frame, self.now_us(), longest))
             return
-        for index, cause in zip(range(len(frame.payloads)), _causes(frame), strict=False):
-            if _source(frame, index) != but and not (frame.parts and frame.parts[index] == 0):
-                self._add(Kind.SENT, PendingRecord(self._sent, (subject, frame, cause), index, keep, None))
+        for index, cause in _messages(frame, but):
+            self._add(Kind.SENT, PendingRecord(self._sent, (subject, frame, cause), index, keep, None))
+
+    def _take_wrapped(self, subject: str, frame: Frame, but: str) -> None:
+        for index, cause in _messages(frame, but):
+            original = self.wrapped.original(subject, frame.type, frame.payloads[index])
+            if (keep := self._rules.keep(Kind.SENT, subject, original.type)) is not Keep.NOTHING:
+                self._add(
+                    Kind.SENT, PendingRecord(self._original, (subject, frame, index, cause), original, keep, None)
+                )
 
     def take_begun(self, after_s: float = -inf) -> None:
         """Queue the chunks so far of the streaming replies that started at least `after_s` ago, or by default of
@@ -393,6 +406,12 @@ class RecordQueue:
         subject, frame, cause = sent
         return self._entry(self._record(subject, frame, index, cause), frame.payloads[index], keep)
 
+    def _original(self, sent: tuple[str, Frame, int, Cause], original: Original, keep: Keep) -> bytes:
+        record = replace(self._record(*sent), type=original.type)
+        if keep is Keep.WHOLE and original.payload:
+            return self._entry(record, original.payload, keep)
+        return write_record(record, original.size, b"" if keep is Keep.FACTS else original.digest)
+
     def _answer(self, answer: BufferedReply, _: None, keep: Keep) -> bytes:
         record = self._record(answer.subject, answer.frame, answer.index)
         record = replace(record, type=answer.type, outcome=answer.outcome)
@@ -423,6 +442,13 @@ class RecordQueue:
 
 def _source(frame: Frame, index: int) -> str:
     return frame.sources[index] if frame.sources else frame.source
+
+
+def _messages(frame: Frame, but: str) -> Iterator[tuple[int, Cause]]:
+    """Yield the index and the cause of each message, except for the ends of streams and the messages of one agent."""
+    for index, cause in zip(range(len(frame.payloads)), _causes(frame), strict=False):
+        if _source(frame, index) != but and not (frame.parts and frame.parts[index] == 0):
+            yield index, cause
 
 
 def _causes(frame: Frame) -> Iterable[Cause]:

@@ -77,6 +77,8 @@ DEFAULT = (
     # These are people's signed answers, including rejected answers.
     Rule(type=f"{WIRE}AnswerRequest", kinds=_RECEIVED, keep=Keep.WHOLE),
     Rule(type=f"{WIRE}ApprovalDecided", kinds=_SENT, keep=Keep.WHOLE),
+    Rule(type=f"{WIRE}CancelTurn", kinds=_SENT, keep=Keep.WHOLE),
+    Rule(type=f"{WIRE}RetryTurn", kinds=_SENT, keep=Keep.DIGEST),  # It may include a call's result, and a user.
     *(Rule(type=WIRE + name, keep=Keep.DIGEST) for name in CONVERSATIONS),
     *(Rule(type=WIRE + name, keep=Keep.FACTS) for name in TOOLS),
     Rule(type=f"{WIRE}*", kinds=frozenset({Kind.DECIDED}), keep=Keep.WHOLE),
@@ -92,7 +94,10 @@ messages, they record the SHA-256 digest of the payload. They skip all other mes
 Rules use full type names, such as ``agentbus.wire.v1.Ask`` for ``Ask``. Heartbeats, probes, votes and cosignatures are
 not recorded. Records of the kinds ``received`` and ``done`` need the middleware `Ledger.records`.
 
-* A job's offer, bids, refusal, award and completion, and a call's wait for approval and its outcome, are ``decided``
+* A submitted request, a signal and a job's offer are ``sent`` records with the type of your message, so the rules for
+  that type apply. The record of a message above the broker's limit never has the payload.
+* ``CancelTurn`` and ``RetryTurn`` are the requests to cancel and to retry a turn. A retry's record has only the digest.
+* A job's bids, refusal, award and completion, and a call's wait for approval and its outcome, are ``decided``
   records of the type ``agentbus.decision``. The subject is the id of the job or call, and the payload is JSON.
 * A call of a model or a tool has the same type, with its own id as the subject. The field ``message`` is the id of the
   message that the agent was handling. The payload has a model's token counts, or a tool's arguments and result, each

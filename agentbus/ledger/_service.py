@@ -363,6 +363,9 @@ class Ledger(Agent):
         self._gate = bus_of(ctx).gate
         if self._hear:
             self._ends = [ctx.hear_decisions(self._hear_decision), ctx.hear_sent(self._hear_sent)]
+            if (departures := bus_of(ctx).departures) is not None:
+                departures.observers.append(self._intake.wrapped.note_large)
+                self._ends.append(partial(departures.observers.remove, self._intake.wrapped.note_large))
         self._seal_outage = OutageLog(ctx.log, "no checkpoint", "error")
         self._write_problems = WriteProblems(ctx.me)
         node_local(ctx, ProblemReporter).sources[f"{ctx.me}: write"] = self._write_problems.problems
@@ -378,8 +381,8 @@ class Ledger(Agent):
     async def _end(self, ctx: Context) -> None:
         self._closing = True
         node_local(ctx, ProblemReporter).sources.pop(f"{ctx.me}: write", None)
-        for end in self._ends:
-            end()
+        while self._ends:
+            self._ends.pop()()
         self._intake.take_begun()
         self._intake.arrived.set()
         await cancel_and_wait(self._asker)

@@ -10,7 +10,7 @@ Splitting the message into pieces would not work, because a queue group would gi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
 
 from ..._concurrency._tasks import OwnedTasks, cancel
@@ -52,9 +52,14 @@ class PayloadStore(Protocol):
 
 
 class LargeMessageSender:
-    """Replaces a node's large payloads by references, and owns the tasks that send them."""
+    """Replaces a node's large payloads by references, and owns the tasks that send them.
+
+    Attributes:
+        observers: Called with each new reference and its payload. An audit log adds and removes its function.
+    """
 
     def __init__(self, carrier: PayloadStore, loop: asyncio.AbstractEventLoop) -> None:
+        self.observers: list[Callable[[LargeMessage, bytes], None]] = []
         self._carrier = carrier
         self._loop = loop
         self._tasks = OwnedTasks()
@@ -67,12 +72,17 @@ class LargeMessageSender:
         except OSError as error:
             raise unkept(error) from error
         reference.declaration = declaration
-        return reference
+        return self._observed(reference, payload)
 
     async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "", hops: int = 0) -> LargeMessage:
         """Store a durable event's payload, and return the reference to publish; see `PayloadStore.keep`."""
         check_size(kind, len(payload))
-        return await self._carrier.keep(kind, payload, timeout_s, where, hops)
+        return self._observed(await self._carrier.keep(kind, payload, timeout_s, where, hops), payload)
+
+    def _observed(self, reference: LargeMessage, payload: bytes) -> LargeMessage:
+        for observer in self.observers:
+            observer(reference, payload)
+        return reference
 
     def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Send a message in a background task, which `end` waits for and `close` cancels."""
