@@ -161,11 +161,12 @@ class Participants:
             if names is None:
                 self.there = await roster.ready(enough, grace_s, max(LEAST_S, ends_s - self._loop.time()))
                 names = self._draw(self._candidates(failed), rng)
+            began_s = self._loop.time()
             found = await self._attempt(number, names, model, collecting, learners, ends_s)
             if found.thawed:  # the same learners repeat the round, and reuse their training
                 model, ends_s = relayout(found.thawed), self._loop.time() + deadline_s
                 continue
-            self._note_failures(found)
+            self._note_failures(found, had_outage=roster.no_link_s >= began_s)
             if found.vector is not None and not self._all_fail(found):
                 self._check_majority(number)
                 return found
@@ -235,10 +236,14 @@ class Participants:
         self._failures.update(name for name, outcome in found.outcomes.items() if outcome != DIED)
         return all(self._failures[name] >= FAILURES for name in self.there)
 
-    def _note_failures(self, found: RoundResult) -> None:
-        """Remember who has failed, because a sampled round hears from only some learners."""
+    def _note_failures(self, found: RoundResult, *, had_outage: bool) -> None:
+        """Remember who has failed, because a sampled round hears from only some learners.
+
+        Only an outage of the broker excuses a late learner. Its last reply to the roll call may be older than the
+        request, so that reply cannot show that the request was lost.
+        """
         for name, outcome in found.outcomes.items():
-            is_slow = outcome == LATE and self._settings.waits_for_all and not self._was_lost({name: outcome})
+            is_slow = outcome == LATE and self._settings.waits_for_all and not had_outage
             if is_slow or (outcome not in ("", COUNTED, LATE, DIED) and name not in found.excluded):
                 self._failing[name] = found.details.get(name, outcome)
             else:
@@ -258,7 +263,7 @@ class Participants:
             )
 
     def _was_lost(self, outcomes: Mapping[str, str]) -> bool:
-        """Return whether a learner was late although it did not compute, so that a message must have been lost."""
+        """Return whether a learner was late although it was last seen idle, so that a message may have been lost."""
         return any(outcome == LATE and not self._roster.announcements[name].works for name, outcome in outcomes.items())
 
     # -- evaluation ----------------------------------------------------------------------------------------------------

@@ -220,6 +220,15 @@ def test_run_fails_if_most_learners_give_no_update(learners, options):
     simulate(mostly(**learners), work)
 
 
+@pytest.mark.parametrize(("deadline_s", "takes_s"), [(0.3, 0.5), (1.2, 2), (2, 30)])
+def test_first_round_fails_if_most_learners_miss_a_deadline_that_is_shorter_than_a_roll_call(deadline_s, takes_s):
+    async def work(sim, node):
+        with pytest.raises(TooFewReplies, match="3 of 5 learners gave no update"):
+            await numbers(Federation(node, START, name="toys", deadline_s=deadline_s), 1)
+
+    simulate(mostly(takes_s=takes_s), work)
+
+
 @pytest.mark.parametrize(
     ("learners", "options"),
     [({"odd": "raise"}, {"enough": 2}), ({"takes_s": 30}, {"grace_s": 1, "deadline_s": 10})],
