@@ -49,8 +49,9 @@ class Blackboard(Agent):
 
     A board stops after the node's other agents, and then sends its last changes and its writer id to a peer. A new
     board reuses such an id and its tallies. While the new board searches for an id, it does not send its additions to
-    other nodes. The search takes one or two round trips, or three gossip rounds if a peer does not answer. An
-    unsuccessful search lasts at least until the board is a second old.
+    other nodes. The search starts with the first addition, and takes one or two round trips. A peer that does not
+    answer delays the additions by one gossip round, or by three rounds if no peer answers or an offered id does not
+    arrive. An unsuccessful search lasts at least until the board is a second old.
 
     A `BoardStatusRequest` to the team's name returns the `Status`, without notes. Gossip messages use the subject
     ``{realm}.ev.agentbus-wire-v1-BoardGossip.{team}.{node}``, so the broker's permissions can restrict a board to its
@@ -58,7 +59,8 @@ class Blackboard(Agent):
 
     An id is not reused if its node crashes, is cut off while it stops, or stops within a gossip round of its
     first addition. Neither is it reused if the peer stops at the same moment, or if the round-trip time exceeds 0.9 s.
-    Once tallies fill half of their room, new boards share one id in the bucket ``checkpoints``.
+    Once tallies fill half of their room, new boards share one id in the bucket ``checkpoints``. They store and send
+    their additions in the next gossip round.
 
     Args:
         config: Must be equal within a team. The default is `lan()`.

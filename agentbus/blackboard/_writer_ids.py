@@ -3,7 +3,7 @@
 Tallies can be neither merged nor deleted, because late gossip would bring them back, and they would count twice.
 Instead, a stopping board gives its writer id (the `actor` of its tallies) to one peer, which keeps it as a *spare*.
 After its first addition, a new board searches for a spare. It asks all peers, and claims an id from one that offers it.
-If it gets none, it writes under its own id.
+If the peers that answer within a gossip round have none, it writes under its own id.
 
 Three rules keep the counters exact:
 
@@ -26,10 +26,10 @@ from .. import _upward as upward
 from ._config import BlackboardConfig
 from ._crdt import MAX_WHOLE, Id, Item, Tally, fingerprint
 from ._machine import SLACK, TALLIES_PER_ENTRY, Gossip
-from ._model import Effect, Event, Handover, HandoverStep, Packet, PacketKind, Send, WriterId
+from ._model import Add, Effect, Event, Handover, HandoverStep, Packet, PacketKind, Send, WriterId
 
 SEARCH_ROUNDS = 3
-"""The number of gossip rounds for which a board waits for peers that do not answer its search."""
+"""The number of gossip rounds for which a board waits for a first answer to its search, or for an offered spare."""
 DISCOVERY_S = 1.0
 """The seconds after its start in which a board does not give up, because it may know only other new nodes."""
 CROWDED = 0.5
@@ -71,7 +71,8 @@ class IdReusingGossip(Gossip):
         self._search: _IdSearch | None = _IdSearch()  # None once the writer id is chosen.
         self._spares: dict[str, WriterId] = {}
         self._generations: dict[str, int] = {}  # The latest generation of each id that this board has received.
-        self._contacted = False  # Whether a packet has arrived, even from a node that membership does not list.
+        self._contact = ""  # The sender of the last packet, even if membership does not list that node.
+        self._released: list[Tally] = []  # The tallies with additions that were withheld until this round.
         self._started_s = now
         self._knows_team = False  # Whether a tick has happened after `DISCOVERY_S`.
 
@@ -82,9 +83,12 @@ class IdReusingGossip(Gossip):
 
     def handle(self, event: Event, now: float, wall: float) -> list[Effect]:
         """Apply an event as `Gossip.handle` does, and answer a packet's handover step."""
+        starts_search = isinstance(event, Add) and self._search is not None and not self.board.tallies(self.instance)
         effects = super().handle(event, now, wall)
+        if starts_search and not self.is_sharing:
+            self._at = min(self._at, now)  # The search then ends one round after the addition.
         if isinstance(event, Packet):
-            self._contacted = True
+            self._contact = event.source
             if event.handover is not None:
                 effects += self._receive_step(event.source, event.handover)
                 if self._try_to_choose():
@@ -145,6 +149,7 @@ class IdReusingGossip(Gossip):
         for tally in shared:
             if self.board.merge(tally):
                 self._tell(tally.id)
+                self._released.append(tally)
 
     def _take(self, item: Item, wall: float) -> bool:
         if self.moving and isinstance(item, Tally) and item.actor.startswith(SHARED):
@@ -156,13 +161,21 @@ class IdReusingGossip(Gossip):
     def _beat(self) -> Iterator[Effect]:
         self._try_to_choose()
         search = None if self.is_sharing else self._search
-        if search is not None and (self._others or self._contacted) and self.board.tallies(self.instance):
-            if search.rounds < SEARCH_ROUNDS or not self._knows_team:
+        if search is not None and (self._others or self._contact) and self.board.tallies(self.instance):
+            # A silent peer may be dead. It must not delay additions that another peer could receive.
+            is_hopeless = search.declined and not (search.offers or self._spares)
+            if search.rounds < (1 if is_hopeless else SEARCH_ROUNDS) or not self._knows_team:
                 search.rounds += 1
                 search.offers.clear()
-                yield from (self._step(node, HandoverStep.ASK) for node in self._others if node not in search.declined)
+                peers = self._others or [self._contact]
+                yield from (self._step(node, HandoverStep.ASK) for node in peers if node not in search.declined)
             else:
                 self._search = None
+                self._released = self.board.tallies(self.instance)
+        released, self._released = self._released, []
+        if self._contact:  # The random targets of the round may all be dead.
+            for chunk in self._chunks(released):
+                yield Send(self._contact, self._packet(kind=PacketKind.BEAT, items=chunk))
         yield from super()._beat()
 
     def _chunks(self, items: Iterable[Item]) -> Iterator[list[Item]]:

@@ -45,6 +45,25 @@ def counts(sales: int) -> dict[str, int]:
     return {"sold": sales, "stock": -sales}
 
 
+@pytest.mark.parametrize("is_crowded", [False, True])
+@pytest.mark.parametrize("age_s", [2.0, 2.3])
+def test_first_addition_survives_a_crash_after_one_round_although_a_peer_is_dead(
+    is_crowded: bool, age_s: float
+) -> None:
+    async def scenario(sim: Simulation) -> None:
+        keeper = await (crowded(sim) if is_crowded else start(sim, "keeper"))
+        for number in range(5):  # Membership still lists the node that has crashed last.
+            board = await start(sim, f"shop-{number}")
+            await sim.sleep(age_s)
+            sell(board)
+            await sim.sleep(CONFIG.period_s + 0.05)
+            sim.crash(f"shop-{number}")
+        await sim.sleep(5)
+        assert keeper.seat().counts() == counts(21 if is_crowded else 5)
+
+    Simulation(1).run(scenario)
+
+
 @pytest.mark.parametrize(("end", "signed"), [("crash", False), ("crash", True), ("stop", False)])
 def test_further_nodes_add_no_tallies_to_a_crowded_board(end: str, signed: bool) -> None:
     async def scenario(sim: Simulation) -> None:
