@@ -33,14 +33,30 @@ async def cancel_turn(
 ) -> None:
     """Cancel a turn. Raises `Refused` if the turn has completed or failed first, and `NoResponders`."""
     if turn.state in UNFINISHED:
-        if turn.address is None:
-            await node.request(CancelTurn(id=turn.id), TurnCancelled, to=turn.agent)
-        else:
-            await named_handle(node, turn.agent, turn.method, turn.address.id).cancel()
+        try:
+            if turn.address is None:
+                await node.request(CancelTurn(id=turn.id), TurnCancelled, to=turn.agent)
+            else:
+                await named_handle(node, turn.agent, turn.method, turn.address.id).cancel()
+        except NoResponders:
+            raise _without_host(turn) from None
         turn = await read_again(turn)
     if turn.state in ("completed", "failed"):
         remedy = " Run `agentbus turn dismiss` to remove it from the list." if turn.failed else ""
         raise Refused(f"turn {turn.id!r} has already {turn.state}, so it cannot be cancelled.{remedy}")
+
+
+def _without_host(turn: TurnSummary) -> NoResponders:
+    text = (
+        f"turn {turn.chosen_id or turn.id!r} was not cancelled, because only its agent {turn.agent!r} can cancel it, "
+        "and no running agent with that name has durable methods. Start the agent, and cancel the turn again."
+    )
+    if turn.address is not None:
+        text += (
+            " If the name is misspelled, submit the request again to the right agent. You can use the same id. "
+            f"This request runs only if an agent named {turn.agent!r} starts."
+        )
+    return NoResponders(text)
 
 
 async def open_keys(node: Node, home: Home, partitions: Iterable[int]) -> list[EntityOpenKey]:

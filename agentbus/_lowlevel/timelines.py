@@ -6,7 +6,7 @@ from ..agents._repetition._model import Resolution
 from ..entities._events import KEY_HEADER
 from ..entities._model import checked_key
 from ..entities._timeline import KeyTimeline, has_failed
-from ..storage._timelines._messages import Pools
+from ..storage._timelines._messages import Pools, UnparsedMessage
 from ..storage.turns._failed_turns import dismiss
 from ..storage.turns._manual_retry import request_retry
 from ..storage.turns._retry_links import latest_retry
@@ -21,6 +21,7 @@ __all__ = [
     "Pools",
     "Resolution",
     "TurnSummary",
+    "UnparsedMessage",
     "checked_key",
     "dismiss",
     "has_failed",

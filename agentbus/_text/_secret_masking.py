@@ -18,6 +18,11 @@ _KNOWN_FORMS = re.compile(
     r"|eyJ(?<![\w-]eyJ)[\w-]{8,}\.eyJ[\w.-]+"
     r"|-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----(?:[A-Za-z0-9+/=\s]|\\+[nr])*"
 )
+_URL_CREDENTIALS = re.compile(
+    r'(?<=://)[^\s/:"\[]*:(?!\d+/)[^\s"]*(?=@)'  # A password may contain a slash or an at sign.
+    r'|(?<=://)[^\s/"]+(?=@)'  # a token
+    r"|(?<=://)[^\s/:@\[]*:(?!\d+\b)[^\s/@]+$"  # The text was cut off within the password.
+)
 _WORD = re.compile(r"[\w+=-]{20,}")
 _RANDOM = re.compile(r"[0-9a-fA-F]{32}|(?:[A-Z].*){5}|^.{43}$")  # 32 bytes have 43 characters in base64
 _WEBHOOK = re.compile(r"https?:/+[^/]+/.")
@@ -33,6 +38,11 @@ def mask_secrets(text: str) -> str:
     for pattern in sorted(_registered, key=len, reverse=True):  # A long secret may contain a shorter one.
         text = re.sub(pattern, MASK, text)
     return _KNOWN_FORMS.sub(MASK, text)
+
+
+def mask_credentials(error: str) -> str:
+    """Like `mask_secrets`, but also mask the credentials of every URL. Use it for the error texts of applications."""
+    return mask_secrets(_URL_CREDENTIALS.sub(MASK, error)) if error else error
 
 
 def abbreviate_tokens(text: str) -> str:

@@ -68,6 +68,21 @@ async def test_from_an_orders_id_to_its_failed_step_and_a_retry_in_at_most_four_
         await expect(page.locator("h1")).to_have_text("Problems")
 
 
+async def test_an_id_with_a_space_is_found_and_no_list_is_called_empty_without_the_broker(server, tmp_path):
+    async with shop_page(server, tmp_path, Checkout()) as (page, shop):
+        await sell(shop, "pad ", "oars")
+        await find(page, "pad ")
+        await expect(page.locator("h1")).to_have_text("Turn pad")
+        await follow(page, "Failed work")
+        await expect(page.locator("main .empty")).to_contain_text("There are no dead letters")
+        server.stop()
+        for name in ("Failed work", "Broker", "Jobs", "Turns", "Conversations", "Approvals"):
+            await follow(page, name)
+            await expect(page.locator("h1")).to_have_text(name)
+            await expect(page.locator("main")).to_contain_text("cannot be read now")
+            await expect(page.locator("main .empty")).to_have_count(0)
+
+
 async def test_sleeping_turn_is_listed_and_cancelled_and_a_dialog_closes_after_back(server, tmp_path):
     async with shop_page(server, tmp_path, Checkout()) as (page, shop):
         for number, item in enumerate(("oars", "boat", "oars", "preorder", "endless", "oars"), 14):

@@ -29,7 +29,7 @@ class SignedContent(NamedTuple):
 def signed_content(name: str, payload: bytes, known: KnownTypes) -> SignedContent:
     """Decode a message of the named type. If the type does not cover all fields, the fields are listed by number."""
     if known.get(name) is None:
-        return _by_numbers(name, payload, f"type {name} is not known here")
+        return _by_numbers(name, payload, f"type {name} is not known here" if name else "its type is not known here")
     try:
         decoded = DecodedMessage(subject="", type=name, message=known.read(name, payload), body=payload)
     except SchemaMismatch as error:

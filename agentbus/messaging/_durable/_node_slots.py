@@ -1,8 +1,9 @@
-"""Find out whether a node with a generated name starts in place of a node that was killed.
+"""Find out how the nodes that ran a program before this node have ended.
 
 A restarted program gets a new node name, so the history alone cannot tell a successor from one more copy. The
-operating system can. Each node with a generated name locks a small file, its slot, and writes its program and its name
-into it. It empties the file when it stops. A name in an unlocked file therefore belongs to a process that has died.
+operating system can. Each node locks a small file, its slot, and writes its program and its name into it. When it
+stops, it adds its epoch, and it empties the file once the history has stored the stop. An unlocked file with a name
+therefore belongs to a process that has died, or, with an epoch, to a stop that the history may have missed.
 
 A node reports these names when it starts, and takes over one of their slots. The files are reused, so their number
 does not grow with the number of starts.
@@ -35,10 +36,12 @@ class NodeSlot:
 
     Attributes:
         killed: The program's nodes that had died before this node started.
+        stopped: The epoch of each node of the program whose orderly stop the history may lack, by name.
     """
 
     def __init__(self, node: str, program: object) -> None:
         self.killed: list[str] = []
+        self.stopped: dict[str, int] = {}
         self._program = hashlib.sha256(json.dumps(program).encode()).hexdigest()[:32]
         self._descriptor: int | None = None
         with suppress(OSError, ConfigurationError):
@@ -48,7 +51,7 @@ class NodeSlot:
         create_private_folder(folder)
         programs = {path: _read(path)[0] for path in sorted(folder.iterdir())}
         for path in (path for path, program in programs.items() if program == self._program):
-            if len(self.killed) < MAX_KILLED:
+            if len(self.killed) + len(self.stopped) < MAX_KILLED:
                 self._check(path)
         empty = [path for path, program in programs.items() if not program]
         new = (folder / f"{number:04}" for number in range(len(programs), MAX_SLOTS))
@@ -63,16 +66,25 @@ class NodeSlot:
             os.write(self._descriptor, f"{self._program} {node}".encode())
 
     def _check(self, path: Path) -> None:
-        """Note the node of a slot if that node has died, and keep the first such slot."""
+        """Note the node of a slot if that node has ended, and keep the first such slot."""
         if (descriptor := _lock(path)) is None:
             return
-        program, name = _parse(os.read(descriptor, _MAX_BYTES))  # The slot may have changed before it was locked.
-        if program == self._program:
+        program, node = _parse(os.read(descriptor, _MAX_BYTES))  # The slot may have changed before it was locked.
+        name, _, epoch = node.partition(" ")
+        if program == self._program and epoch.isdecimal():
+            self.stopped[name] = int(epoch)
+        elif program == self._program:
             self.killed.append(name)
         if program == self._program and self._descriptor is None:
             self._descriptor = descriptor
         else:
             os.close(descriptor)
+
+    def note_stop(self, epoch: int) -> None:
+        """Record that the node has stopped in an orderly way. Call this at most once."""
+        if self._descriptor is not None:
+            with suppress(OSError):
+                os.write(self._descriptor, f" {epoch}".encode())
 
     def release(self, *, stopped: bool) -> None:
         """Unlock the slot. Unless the history shows that the node has `stopped`, its name stays for a successor."""

@@ -24,6 +24,7 @@ from traceback import StackSummary, walk_tb
 from typing import Any, cast
 
 from ..._concurrency._tasks import cancel, cancel_and_wait, spawn
+from ..._support._failure_classification import step_exception
 from ..._support._storage_defaults import HISTORY_S, REPLICAS, default
 from ..._support._subjects import node_of, worker_name, worker_number
 from ...errors import AgentBusError, StorageFailed, error_text
@@ -178,8 +179,10 @@ def error_fields(error: BaseException) -> dict[str, Any]:
         chain.append(causes[0])
     private = _is_private(error)
     stack = "\nwhich caused:\n".join(f"{_stack(each, private)}{type(each).__name__}" for each in reversed(chain))
-    text = "" if private else error_text(error)[:TEXT_CHARACTERS]
-    return {"error_type": type(error).__name__[:200], "text": text, "stack": stack[-STACK_CHARACTERS:]}
+    step = step_exception(error)
+    error_type, text = (type(error).__name__, error_text(error)) if step is None else (step.error_type, step.text)
+    text = "" if private else text[:TEXT_CHARACTERS]
+    return {"error_type": error_type[:200], "text": text, "stack": stack[-STACK_CHARACTERS:]}
 
 
 def _causes(error: BaseException) -> list[BaseException]:
@@ -319,18 +322,20 @@ class HistoryWriter:
         self._hosting = hosting
         if hosting:
             self._take_slot()
-        else:
-            self._release_slot(stopped=self._bus.transport.connected)
+        elif self._slot is not None:
+            self._slot.note_stop(self._bus.epoch)
         self.add("started" if hosting else "stopped", details=hosting and self._description())
         self._plan_refresh()
 
     def _take_slot(self) -> None:
-        """Find the killed nodes that this node may replace. A node with a fixed name is recognized by its name."""
+        """Find out how this node's predecessors have ended. Those of a node with a fixed name have the same name."""
         bus = self._bus
-        if self._closed or bus.transport.url.startswith("memory:") or not _GENERATED_NAME.fullmatch(node_of(bus.name)):
+        self._release_slot(stopped=False)
+        if self._closed or bus.transport.url.startswith("memory:"):
             return
         agents = sorted(set(self.agents) - {node_of(bus.name)})
-        self._slot = NodeSlot(bus.name, [socket.gethostname(), bus.subjects.realm, agents or sys.argv])
+        program = (agents or sys.argv) if _GENERATED_NAME.fullmatch(node_of(bus.name)) else bus.name
+        self._slot = NodeSlot(bus.name, [socket.gethostname(), bus.subjects.realm, program])
 
     def _release_slot(self, *, stopped: bool) -> None:
         if self._slot is not None:
@@ -357,7 +362,8 @@ class HistoryWriter:
             "host": socket.gethostname(),
             "site": site_of(self._bus.transport),
             "expiries": self.expiries(),
-            "killed": self._slot and self._slot.killed,
+            "killed": self._slot and [name for name in self._slot.killed if name != self._bus.name],
+            "stopped": self._slot and self._slot.stopped,
         }
         return {name: value for name, value in facts.items() if value}
 
@@ -402,6 +408,8 @@ class HistoryWriter:
             await bus.transport.store(subject, body, message_id=unguessable_id(message_id), timeout_s=STORE_S)
         except AgentBusError:
             return False
+        if kind == "stopped" and not self._hosting:
+            self._release_slot(stopped=True)
         return True
 
     async def close(self, *, crash: bool = False) -> None:

@@ -58,5 +58,5 @@ def broker_view(facts: NetworkFacts, problems: list[Problem], search: str) -> di
             {"subject": each.subject, "expires_s": each.expires_s}
             for each in sorted(expiries(facts), key=lambda each: each.expires_s)[:ROWS]
         ],
-        "unreadable": broker.unreadable if facts.may_read("Broker") else {"Broker": "Only an operator may read it."},
+        "unreadable": broker.unreadable,
     }

@@ -335,6 +335,7 @@ class HistoryIndex:
         self.conversations = {key: each for key, each in self.conversations.items() if each.last_s >= oldest_s}
 
     def _started(self, entry: HistoryEntry) -> None:
+        self._retire_stopped_nodes(entry)
         before = self.running.get(entry.node)
         if before is not None and before.epoch > entry.epoch:
             return
@@ -352,6 +353,12 @@ class HistoryIndex:
         for key, failure in list(self.given_up.items()):
             if failure.node == entry.node and failure.epoch < entry.epoch:
                 del self.given_up[key]
+
+    def _retire_stopped_nodes(self, entry: HistoryEntry) -> None:
+        """A node reports the orderly stops that its predecessors could not store, such as during an outage."""
+        for node, epoch in detail_counts(entry, "stopped").items():
+            if node in self.running and self.running[node].epoch == epoch:
+                self._retire(node, entry.at_s)
 
     def _replace_killed_node(self, entry: HistoryEntry) -> None:
         """A new node replaces one of the nodes that it has found dead. A copy that ran beside them replaces none."""

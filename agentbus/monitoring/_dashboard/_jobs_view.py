@@ -25,14 +25,12 @@ class JobsView:
 
     async def render(self, wanted: str) -> dict[str, Any]:
         """Return the job types whose names contain `wanted`."""
-        readable = self._facts.may_read("Jobs")
-        if readable and self._facts.node.transport.connected:
+        if self._facts.may_read("Jobs") and self._facts.node.transport.connected:
             async with self._reading:
                 await self._read()
         types = self._index.types
         names = sorted(name for name in types if wanted.lower() in name.lower())
         return {
-            "readable": readable,
             "types": [{"name": name, **types[name].view()} for name in names[:SHOWN_TYPES]],
             "more": len(names[SHOWN_TYPES:]),
         }

@@ -81,7 +81,7 @@ class NetworkFacts:
     Attributes:
         roll_call: What the dashboard cannot know about the nodes that should run.
         errors: Why a source could not be read, by source.
-        notices: Which sources are never read, and why.
+        notices: Why a source is never read, by source.
         durable_behaviors: The agent and behavior of each durable name whose events are being retried.
         after_poll: Called after each poll of the agents or the broker.
     """
@@ -98,7 +98,11 @@ class NetworkFacts:
         self.broker = BrokerObserver(self.link, self.realm, identity.credentials.realm if identity else None)
         self.after_poll: Callable[[], object] = lambda: None
         self.errors: dict[str, str] = {}
-        self.notices: list[str] = []
+        self.notices = {
+            source: f"{source}: not shown, because the role {self._role} has no access. Use an operator's identity."
+            for source in NEEDS
+            if not self.may_read(source)
+        }
         self.durable_behaviors: dict[str, tuple[str, str]] = {}
         self.polled_s: float | None = None
         self._watched = asyncio.Event()
@@ -127,13 +131,9 @@ class NetworkFacts:
             "Budgets": (self.pending.read_budgets, 5.0),
         }
         for source, (read, period_s) in sources.items():
-            if not self.may_read(source):
-                self.notices.append(
-                    f"{source}: not shown, because the role {self._role} has no access. Use an operator."
-                )
-            elif source in missing_extras:
-                self.notices.append(f"{source}: not shown. Install 'agentbus-network[{missing_extras[source]}]'.")
-            else:
+            if extra := missing_extras.get(source):
+                self.notices.setdefault(source, f"{source}: not shown. Install 'agentbus-network[{extra}]'.")
+            if source not in self.notices:
                 self._fresh[source] = asyncio.Event()
                 self.spawn(self._poll(source, read, period_s), source)
         if self.may_read("Agents"):
@@ -177,6 +177,14 @@ class NetworkFacts:
         """Whether the last attempt to read a source, or a part of the broker, has succeeded."""
         fresh = self._fresh.get("Broker" if source in PARTS else source)
         return fresh is not None and fresh.is_set() and not {source, "Broker" * (source in PARTS)} & self.errors.keys()
+
+    def why_unread(self, source: str) -> str:
+        """Return why the facts of a source may be missing, or an empty string."""
+        if source in self.errors:
+            return f"{source}: could not be read. {self.errors[source][:1000]}"
+        if source in self._fresh and not self._fresh[source].is_set():
+            return f"{source}: not read yet."
+        return self.notices.get(source, "")
 
     async def _poll(self, source: str, read: Callable[[], Awaitable[None]], period_s: float) -> None:
         while True:

@@ -24,6 +24,7 @@ from ..._concurrency._backoff import backoff_s
 from ..._inspection._problem_definitions import DEFINITIONS
 from ..._inspection._problem_tracking import Problem
 from ..._support._file_operations import replace_file
+from ..._text._secret_masking import mask_credentials
 from ..._text._terminal_escaping import printable
 from ...errors import ConfigurationError
 from ._network import NetworkFacts
@@ -161,7 +162,7 @@ class WebhookNotifier:
             replace_file(self._file, json.dumps(self._posted).encode(), sync=False)
 
     def _message(self, problem: Problem, problems: list[Problem]) -> Message:
-        error, remedy = printable(problem.error), printable(problem.remedy)
+        error, remedy = printable(mask_credentials(problem.error)), printable(problem.remedy)
         link = f"{self._page_url}/?{urlencode({'problem': problem.key[:500]})}"
         cause = next((printable(each.title[:300]) for each in problems if each.key == problem.cause), "")
         summary = printable(problem.summary[:400]) + f": {error}" * bool(error) + f"\nCause: {cause}" * bool(cause)

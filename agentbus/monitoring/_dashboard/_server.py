@@ -18,6 +18,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ..._support._state_folders import state_home
+from ..._text._secret_masking import mask_credentials
 from ..._text._terminal_escaping import json_text
 from ..._web import WebServer, checked_public_url, error_response, web_app
 from ...errors import AgentBusError
@@ -40,7 +41,7 @@ EXTRAS = {"Approvals": ("security", ("nacl", "nkeys")), "Budgets": ("models", ("
 
 
 def _type_and_size(call: WaitingCall) -> str:
-    return f"({call.type}, {call.payload_size} bytes)"
+    return f"({call.type or 'unknown type'}, {call.payload_size} bytes)"
 
 
 class Dashboard:
@@ -144,7 +145,7 @@ class Dashboard:
         try:
             return _json(await self.views.render(name, request.query_params) | {"controls": [*self._actions.by_name]})
         except AgentBusError as error:
-            raise HTTPException(503, str(error)) from None
+            raise HTTPException(503, mask_credentials(str(error))) from None
 
     async def _metrics(self, _: Request) -> Response:
         if find_spec("prometheus_client") is None:
@@ -172,7 +173,7 @@ class Dashboard:
         except (InvalidAction, UnicodeError) as error:
             raise HTTPException(400, str(error)) from None
         except AgentBusError as error:
-            raise HTTPException(409, str(error)) from None
+            raise HTTPException(409, mask_credentials(str(error))) from None
 
 
 def _page(name: str, base: str) -> str:

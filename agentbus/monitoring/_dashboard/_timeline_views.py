@@ -16,7 +16,7 @@ from typing import Any
 from ..._inspection._dead_letters import Payload
 from ..._inspection._timelines import described_types, key_readers, turn_timeline
 from ..._lowlevel.telemetry import DeadLetter
-from ..._lowlevel.timelines import FoundTurn, KeyTimeline, Pools, TurnSummary, has_failed, latest_retry
+from ..._lowlevel.timelines import FoundTurn, KeyTimeline, Pools, TurnSummary, UnparsedMessage, has_failed, latest_retry
 from ..._lowlevel.turns import timeline_json
 from ..._support._subjects import check_name
 from ..._text._strings import clip
@@ -55,7 +55,10 @@ class TimelineViews:
         self._deadlines: dict[KeyTimeline, asyncio.Timeout] = {}  # of the running searches in the log
 
     async def search(self, query: Query) -> Json:
-        """Find everything that has an id. `open` is the view of the only match."""
+        """Find everything that has an id. `open` is the view of the only match.
+
+        Spaces around the id are ignored, unless something is stored with them.
+        """
         self._turns.check_role()
         name = query.get("q", "")[:ID_LENGTH]
         if not name:
@@ -63,6 +66,13 @@ class TimelineViews:
         self._check_connection()
         self._pause_log_searches()
         await self._turns.refresh()
+        found = await self._matches(name)
+        for trimmed in dict.fromkeys((name.lstrip(), name.rstrip(), name.strip())):
+            if trimmed not in ("", name) and not (found["rows"] or found["open"]):
+                found = await self._matches(trimmed)
+        return found
+
+    async def _matches(self, name: str) -> Json:
         turns = await self._turns.find(name)
         present, absent = await key_readers(self._facts.node, name, letters_of=partial(self._letters_of, key=name))
         rows = [*map(turn_row, turns), *(_key_row(each.known()) for each in present)]
@@ -176,8 +186,12 @@ class TimelineViews:
             "stack": latest.stack if latest else "",
         }
 
+    def _show_unparsed(self, payload: bytes) -> str:
+        kind = payload.type if isinstance(payload, UnparsedMessage) else ""
+        return self._show_bytes(Payload(kind, payload, len(payload)))
+
     def _json(self, timeline: Timeline) -> Json:
-        shown = timeline_json(timeline, lambda payload: self._show_bytes(Payload("unknown", payload, len(payload))))
+        shown = timeline_json(timeline, self._show_unparsed)
         for name in shown.keys() & {"input", "state"}:
             shown[name] = clip(_text(shown[name], indent=2), MESSAGE_CHARACTERS)
         entries = [

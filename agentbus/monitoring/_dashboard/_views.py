@@ -31,11 +31,13 @@ from ._history_index import (
     put_newest,
 )
 from ._jobs_view import JobsView
-from ._network import ANSWER_S, NetworkFacts
+from ._masked_errors import with_masked_errors
+from ._network import ANSWER_S, NEEDS, NetworkFacts
 from ._node_problems import lost_agents
 from ._problems import ProblemList
 from ._samples import HOUR_S
 from ._timeline_views import TimelineViews
+from ._unseen_sources import unseen_sources
 from ._watched_turns import WatchedTurns
 from ._waterfall import ask_for_steps, waterfall
 
@@ -97,18 +99,20 @@ class PageViews:
             "approvals": facts.pending.call_count,
             "dead-letters": len(facts.pending.letters) + len(self.turns.failed),
         }
-        return {
+        answer = {
             "realm": facts.realm,
             "now_s": time.time(),
             "age_s": None if facts.polled_s is None else time.time() - facts.polled_s,
             "connected": facts.node.transport.connected,
             "notices": [
                 *(f"{source}: {error[:1000]}" for source, error in facts.errors.items()),
-                *facts.notices,
+                *facts.notices.values(),
             ],
             "counts": counts,
+            "unseen": unseen_sources(facts, name),
             "view": view,
         }
+        return with_masked_errors(answer)
 
     async def _problems(self, query: Query, problems: list[Problem]) -> Json:
         facts, fleet = self._facts, self._facts.fleet
@@ -122,7 +126,7 @@ class PageViews:
         for card in shown:
             card |= {"effects": [_card(each) for each in card["effects"][:CHIPS]], "more": len(card["effects"][CHIPS:])}
             await _lead_to_work(facts, card)
-        unread = [source for source in ("Agents", "Broker", "History") if not facts.may_read(source)]
+        unread = [source for source in NEEDS if not facts.may_read(source)]
         unread = unread or facts.roll_call.unseen(facts.history.running)
         return {
             "problems": shown,

@@ -37,13 +37,21 @@ def pool_of(files: bytes) -> descriptor_pool.DescriptorPool:
     return pool
 
 
+class UnparsedMessage(bytes):
+    """The payload of a message that could not be parsed. `type` is its full name, or is empty if nobody knows it."""
+
+    type: str = ""
+
+
 def parse_message(kind: str, payload: bytes, pools: Pools = (), *, is_json: bool = False) -> Message | bytes:
     """Return a message, or else its payload if the type is unknown or does not fit."""
     for pool in cast("Sequence[Any]", (*pools, descriptor_pool.Default())):
         with suppress(KeyError, DecodeError, json_format.ParseError, UnicodeError):
             message = GetMessageClass(pool.FindMessageTypeByName(kind))
             return json_format.Parse(payload, message()) if is_json else message.FromString(payload)
-    return payload
+    unparsed = UnparsedMessage(payload)
+    unparsed.type = kind
+    return unparsed
 
 
 @dataclass(slots=True)

@@ -7,6 +7,8 @@ from typing import Any, Literal
 
 from google.protobuf.message import Message
 
+from ..._text._secret_masking import mask_credentials
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TimelineEntry:
@@ -41,6 +43,9 @@ class TimelineEntry:
     error: str = ""
     value: Any = None
 
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "error", mask_credentials(self.error))
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Timeline:
@@ -73,6 +78,9 @@ class Timeline:
     state: Message | bytes | None = None
     entries: tuple[TimelineEntry, ...] = ()
     gaps: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "error", mask_credentials(self.error))
 
 
 def redacted(timeline: Timeline) -> Timeline:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from ..._text._secret_masking import mask_credentials
 from ...errors import TurnCancelled
 from .._key_value_bucket import Bucket
 from .._store_access import backend_of
@@ -44,6 +45,9 @@ class TurnSummary:
     error: str = ""
     failed: FailedTurn | None = None
     address: TurnAddress | None = None
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "error", mask_credentials(self.error))
 
 
 def summarize_failed(failed: FailedTurn) -> TurnSummary:

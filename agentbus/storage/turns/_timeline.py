@@ -118,6 +118,8 @@ class TimelineReader:
             asked = None if listed is None else listed.asked
             entries = self._listed_entries(turn, listed)
         request = None if asked is None else await self._request_of(asked)
+        if asked is not None:
+            request_type = request_type or asked.submission.type
         return Timeline(
             agent=turn.agent,
             id=turn.id,
@@ -217,7 +219,7 @@ class TimelineReader:
     async def _find_submitted(self, turn: str, topic: str) -> TurnAsked | None:
         async for inbound, asked in self._events(self._bus.subjects.durable(full_name(TurnAsked), topic), 0, inf):
             if str(inbound.frame.message_id(0)) == turn:  # The agent ignores all other fields too.
-                return TurnAsked(request=asked.request, sender=inbound.frame.source)
+                return TurnAsked(request=asked.request, submission=asked.submission, sender=inbound.frame.source)
         return None
 
     async def _events(self, subject: str, position: int, until_s: float) -> AsyncIterator[tuple[Inbound, TurnAsked]]:

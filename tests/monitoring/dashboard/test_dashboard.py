@@ -302,7 +302,9 @@ async def test_the_role_decides_what_is_shown_and_allowed(tmp_path):
                 async with opened(tmp_path, identity=Identity.load(realm.identity(role, [], role=role))) as page:
                     first = await view(page, "problems", lambda v: v["agents"] and (v["complete"] or v["unread"]))
                     assert (first["complete"], first["unread"]) == (
-                        (True, []) if role == "operator" else (False, ["Broker", "History"])
+                        (True, [])
+                        if role == "operator"
+                        else (False, ["Broker", "History", "Dead letters", "Approvals", "Budgets"])
                     )
                     await fail(node, role)  # an observer has no history, and finds the failure in the counters
                     await view(page, "problems", lambda v: any(role in p["error"] for p in v["problems"]))  # noqa: B023

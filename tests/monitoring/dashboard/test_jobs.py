@@ -175,4 +175,5 @@ async def test_the_role_decides_whether_jobs_are_shown(tmp_path):
                     [shown] = (await view(page, "jobs", lambda found: found["types"]))["types"]
                     assert (column(shown, "share")["bike"], column(shown, "backlog")["bike"]) == (1, 0)
             async with opened(tmp_path, identity=Identity.load(realm.identity("anna", ["a"], role="approver"))) as page:
-                assert await view(page, "jobs") == {"readable": False, "types": [], "more": 0}
+                assert await view(page, "jobs") == {"types": [], "more": 0}
+                assert "has no access" in (await page.get("/api/jobs")).json()["unseen"][0]

@@ -116,6 +116,29 @@ async def test_one_restart_replaces_one_node_and_a_dismissal_lasts(tmp_path, url
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("name", [None, "fixed"])
+async def test_an_orderly_stop_during_an_outage_is_no_crash(tmp_path, server, name):  # noqa: F811
+    async with AsyncExitStack() as stack:
+        node = await start_copy(stack, server.url, name=name)
+        server.stop()
+        await until(lambda: not node.transport.connected)
+    server.start()
+    async with AsyncExitStack() as stack:
+        successor = await start_copy(stack, server.url, name=name)
+        async with opened(tmp_path, server.url) as page:
+            history = page.dashboard.facts.history
+            await view(page, "history", lambda _: any(each.epoch == successor.bus.epoch for each in history.recent))
+            assert (list(history.running), history.series) == ([successor.name], {})
+
+
+def test_a_reported_stop_does_not_hide_the_crash_of_a_later_run():
+    history = HistoryIndex()
+    history.add(HistoryEntry(kind="started", node="fixed", epoch=2))
+    history.add(HistoryEntry(kind="started", node="fixed", epoch=3, details={"stopped": {"fixed": 1}}))
+    assert list(history.series) == [("crash", "fixed", "")]
+
+
+@pytest.mark.slow
 async def test_a_kill_is_found_in_a_realm_with_identities(tmp_path):
     async with secured(tmp_path, Layout(realm="shop")) as realm, AsyncExitStack() as stack:
         identities = [Identity.load(realm.identity(name, ["stock"])) for name in ("one", "two")]

@@ -20,6 +20,8 @@ from agentbus.messaging._durable._dead_letters import DeadLetter, DeadLetters
 from agentbus.monitoring._dashboard import _agent_problems
 from agentbus.security import Identity
 from agentbus.security.realm._permissions import Layout
+from agentbus.storage.turns._addresses import TurnAddress
+from agentbus.storage.turns._codec import SUBMITTED_FORMAT, TurnAsked
 from agentbus.storage.turns._journal_writer import key_of
 from bench._harness.waiting import poll_until, until
 
@@ -119,7 +121,32 @@ async def test_request_without_a_host_is_found(tmp_path, url):
         assert (await view(page, "search?q=A-1", lambda v: v["complete"]))["rows"] == []
         await sell(node, "A-1", "boat")
         waiting = await view(page, path(*(await view(page, "search?q=A-1"))["open"]), has_stage("waiting"))
-        assert "is the agent running" in (await act(page, "cancel", **waiting["timeline"]["place"])).text
+        assert json.loads(waiting["timeline"]["input"]) == {"order": "A-1", "item": "boat"}
+        refusal = (await act(page, "cancel", **waiting["timeline"]["place"])).text
+        assert "only its agent 'checkout' can cancel it" in refusal
+        assert "If the name is misspelled" in refusal
+
+
+async def test_request_to_a_misspelled_agent_shows_its_type_and_can_be_submitted_again(tmp_path, url):
+    async with Node(url, realm="shop", agents=[Checkout()]) as node, opened(tmp_path, url) as page:
+        address = TurnAddress("chekout", "sell", "A-1")
+        foreign = TurnAsked.Submission(id="A-1", type="elsewhere.Purchase")
+        asked = TurnAsked(format=SUBMITTED_FORMAT, request=b"\x08\x01", submission=foreign)
+        await node.publish(asked, topic=address.topic, durable=True)
+        assert (await view(page, "turn?id=A-1"))["timeline"]["input"] == "(elsewhere.Purchase, 2 bytes)"
+        assert (await (await sell(node, "A-1", "oars")).result()).item == "oars"
+
+
+async def test_spaces_around_an_id_count_only_if_they_are_stored(tmp_path, url):
+    async with Node(url, realm="shop", agents=[Checkout(), Accounts()]) as node, opened(tmp_path, url) as page:
+        for order in ("pad ", "both", " both"):
+            await (await sell(node, order, "oars")).result()
+        await pay(node, "k pad ", 5)
+        stored = {"pad ": "pad ", " pad ": "pad ", "k pad ": "k pad ", " both": " both", "\tboth  ": "both"}
+        for typed, name in stored.items():
+            found = await view(page, path("search", {"q": typed}), lambda v: v["rows"])
+            assert [row["name"] for row in found["rows"]] == [name]
+        assert (await view(page, path("search", {"q": "  "})))["rows"] == []
 
 
 async def purge_journal(node, turn):

@@ -2,7 +2,7 @@
 // These requests are also what keeps the server polling the network.
 
 import { h, update, visible } from "./dom.js";
-import { address, block, clock, duration, heading } from "./parts.js";
+import { address, block, clock, duration, heading, sources } from "./parts.js";
 import { forgetScroll, restoreScroll } from "./scroll.js";
 import { VIEWS } from "./views.js";
 
@@ -50,7 +50,9 @@ async function refresh() {
       history.replaceState(null, "", target);
       return refresh();
     }
-    content = VIEWS[view][0](answer.view, Object.fromEntries(new URLSearchParams(location.search)), answer.controls);
+    sources.unseen = answer.unseen;
+    const [title, ...rest] = VIEWS[view][0](answer.view, Object.fromEntries(new URLSearchParams(location.search)), answer.controls).flat();
+    content = [title, answer.unseen.map((reason) => h("p.card.problem.warn.current", { "data-key": reason }, reason)), rest];
   } catch (error) {
     if (request !== latestRequest) return;
     trouble = error.message;
@@ -165,8 +167,10 @@ document.addEventListener("click", (event) => {
 document.addEventListener("submit", (event) => {
   if (!event.target.dataset.view) return;
   event.preventDefault();
-  const fields = [...new FormData(event.target)].map(([name, value]) => [name, value.trim()]);
-  go(address(event.target.dataset.view, Object.fromEntries(fields)));
+  const { view } = event.target.dataset;
+  // An id can start or end with a space, so the server decides whether to trim it.
+  const fields = [...new FormData(event.target)].map(([name, value]) => [name, view === "search" ? value : value.trim()]);
+  go(address(view, Object.fromEntries(fields)));
 });
 document.addEventListener("visibilitychange", refresh);
 addEventListener("popstate", () => {

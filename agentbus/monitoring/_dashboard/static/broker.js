@@ -1,7 +1,7 @@
 // The view of the broker: durable names, entities, servers, sites, singletons, streams and expiry dates.
 
 import { h } from "./dom.js";
-import { agentLink, badge, clock, duration, empty, heading, number, plural, searchForm, section, table } from "./parts.js";
+import { agentLink, badge, clock, duration, empty, heading, number, plural, searchForm, section, sources, table } from "./parts.js";
 
 const TROUBLES = { lost: "lost events", at_risk: "at risk", no_subscriber: "no subscriber" };
 const NOTICE_S = 30 * 86400;
@@ -79,7 +79,7 @@ export function broker(facts, { q = "" }) {
     heading("Broker", "What the servers store, whether or not agents run", searchForm("broker", "q", q, "Filter durable names and streams")),
     unreadable.map(([part, error]) => h("p.card.problem.warn", h("strong", `${part}: not current. `), error)),
     listed("Durable names", ["Name", "Types", "Subscribers", "#Waiting", "#Oldest"], facts.durables, durable, facts.more_durables) ||
-      (!unreadable.length && !facts.entities.length && section("Durable names", empty(none))),
+      (!unreadable.length && !sources.unseen.length && !facts.entities.length && section("Durable names", empty(none))),
     listed("Entities", ["Agent", "Holders (partitions)", "#Waiting", "#Overdue reminders"], facts.entities, entity),
     listed("Servers", ["Server", "State", "Host", "Version"], facts.servers, server),
     listed("Sites", ["Site", "Uplink", "Last contact", "#Waiting at site", "#Waiting at hub"], facts.sites, site),

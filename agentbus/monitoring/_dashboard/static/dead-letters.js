@@ -1,7 +1,7 @@
 // Dead letters and failed turns in groups of one cause, the members of a group, and one letter.
 
 import { h } from "./dom.js";
-import { badge, block, control, empty, failure, heading, link, number, pager, plural, searchForm, section, table, time } from "./parts.js";
+import { badge, block, control, empty, failure, heading, link, nothing, number, pager, plural, searchForm, section, table, time } from "./parts.js";
 import { otherRetries } from "./timeline.js";
 import { stillReading } from "./turns.js";
 
@@ -61,7 +61,7 @@ export function deadLetters(facts, { q = "", group: opened = "" }, controls) {
       searchForm("dead-letters", "q", q, "Handler, error or id", { group: opened }),
     ),
     stillReading(facts),
-    amounts.length ? h("div.row.selection", h("strong", amounts.join(" and "), matching), all) : facts.complete && empty(none),
+    amounts.length ? h("div.row.selection", h("strong", amounts.join(" and "), matching), all) : facts.complete && nothing(none),
     h("ul.stack", groups.map(card)),
     more > 0 && empty(`${plural(more, "more group")} are not shown. Use the search.`),
     rows.length > 0 && section(
@@ -73,7 +73,7 @@ export function deadLetters(facts, { q = "", group: opened = "" }, controls) {
 }
 
 export function deadLetter({ letter }, parameters, controls) {
-  if (!letter) return [heading("Dead letter", link("All groups", "dead-letters")), empty("This letter does not exist. It may have been retried or dropped.")];
+  if (!letter) return [heading("Dead letter", link("All groups", "dead-letters")), nothing("This letter does not exist. It may have been retried or dropped.")];
   const mayAct = controls.includes("retry");
   const selected = { number: letter.number };
   const buttons = h(

@@ -2,7 +2,7 @@
 
 import { percent, roundUp } from "./charts.js";
 import { h } from "./dom.js";
-import { agentLink, ago, badge, empty, figures, heading, latency, number, plural, searchForm, section, table, time } from "./parts.js";
+import { agentLink, ago, badge, empty, figures, heading, latency, nothing, number, plural, searchForm, section, table, time } from "./parts.js";
 
 const COLORS = 8; // The style sheet has the classes series-0 to series-7.
 const SHOWN_FAILURES = 3;
@@ -99,11 +99,11 @@ function jobType({ name, jobs: recent, bidders, more_bidders, failures, unconfir
   );
 }
 
-export function jobs({ types, more, readable }, { q = "" }) {
+export function jobs({ types, more }, { q = "" }) {
   const none = q ? "No type of job contains this text." : "No agent bids for jobs, and no job was offered recently.";
   return [
     heading("Jobs", "Recent prices, bidders and failures for each type of job", searchForm("jobs", "q", q, "Filter types of job")),
-    types.length ? types.map(jobType) : empty(readable ? none : "This role may not read jobs. Use an observer or an operator."),
+    types.length ? types.map(jobType) : nothing(none),
     more > 0 && h("p.pager.muted", `The page leaves out ${plural(more, "more type")}. Use the filter.`),
   ];
 }

@@ -47,6 +47,12 @@ export const heading = (title, summary, ...more) =>
 
 export const empty = (text) => h("p.empty", text);
 
+/** Why the sources of the current view could not be read. */
+export const sources = { unseen: [] };
+
+/** The statement that something does not exist. The page makes it only if it could read the view's sources. */
+export const nothing = (text) => !sources.unseen.length && empty(text);
+
 export const section = (title, ...content) => h("section", { "data-key": title }, h("h2", title), content);
 
 /** A button that first asks `question`, and then posts `body` to the action `name`. `reason` and `force` add those fields to the dialog. */

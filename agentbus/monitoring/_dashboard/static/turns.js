@@ -1,7 +1,7 @@
 // The list of turns, and the results of the search.
 
 import { h } from "./dom.js";
-import { address, ago, badge, empty, heading, link, number, pager, plural, searchForm, table } from "./parts.js";
+import { address, ago, badge, empty, heading, link, nothing, number, pager, plural, searchForm, table } from "./parts.js";
 
 const TONES = {
   failed: "bad", retrying: "bad", running: "info", busy: "info", waiting: "warn", unread: "warn", unfinished: "warn",
@@ -31,7 +31,7 @@ export function turns(facts, { state = "", q = "" }) {
     heading("Turns", "Durable turns, with the most recently changed first", searchForm("turns", "q", q, "Method, id or error", { state })),
     h("div.ranges.filters", { role: "group", "aria-label": "Filter by state" }, Object.entries(FILTERS).map(filter)),
     stillReading(facts),
-    rows.length ? table(["Turn", "Method", "State", "Changed", "Error"], rows, cells, rowKey) : facts.complete && empty("No stored turn matches."),
+    rows.length ? table(["Turn", "Method", "State", "Changed", "Error"], rows, cells, rowKey) : facts.complete && nothing("No stored turn matches."),
     pager("turns", { state, q }, facts),
   ];
 }
@@ -43,18 +43,20 @@ export function matches(rows) {
 
 export function search(facts, { q = "" }) {
   const { rows, more, entities } = facts;
+  const trimmed = q.trim();
   if (!q) return [heading("Search"), empty("Enter a turn's id, the id of a request, or an entity's key.")];
   const none = "No stored turn, request, key or dead letter has this id. An ended turn is kept for a day if its request has an id, and otherwise for an hour.";
   return [
     heading("Search", q),
     stillReading(facts),
-    rows.length ? matches(rows) : facts.complete && empty(none),
-    more > 0 && h("p.pager", link(`${plural(more, "more dead letter")}`, "dead-letters", { q })),
+    rows.length ? matches(rows) : facts.complete && nothing(none),
+    more > 0 && h("p.pager", link(`${plural(more, "more dead letter")}`, "dead-letters", { q: trimmed })),
     !rows.length && h(
       "p.links",
-      link("Search the turns for this text", "turns", { q }),
-      link("Search the failed work", "dead-letters", { q }),
-      entities.map((agent) => link(`Events of a deleted key of ${agent}`, "key", { agent, key: q })),
+      link("Search the turns for this text", "turns", { q: trimmed }),
+      link("Search the failed work", "dead-letters", { q: trimmed }),
+      entities.map((agent) => link(`Events of a deleted key of ${agent}`, "key", { agent, key: trimmed })),
+      q !== trimmed && entities.map((agent) => link(`Events of the deleted key “${q}” of ${agent}`, "key", { agent, key: q })),
     ),
   ];
 }

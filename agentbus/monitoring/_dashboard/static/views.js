@@ -6,8 +6,8 @@ import { deadLetter, deadLetters } from "./dead-letters.js";
 import { h } from "./dom.js";
 import { jobs } from "./jobs.js";
 import {
-  address, agentLink, ago, badge, block, clock, control, duration, empty, failure, figures, heading, latency,
-  link, number, plural, searchForm, section, table, time,
+  address, agentLink, ago, badge, block, clock, control, duration, failure, figures, heading, latency,
+  link, nothing, number, plural, searchForm, section, sources, table, time,
 } from "./parts.js";
 import { problems } from "./problems.js";
 import { durableTurn, key } from "./timeline.js";
@@ -20,6 +20,7 @@ const TONES = {
   healing: "info", action: "info", started: "good", running: "good", done: "good", healed: "good",
 };
 const state = (word) => badge(String(word).replaceAll("_", " "), Object.hasOwn(TONES, word) ? TONES[word] : "plain");
+const sectionIfKnown = (title, content) => content && section(title, content);
 const calls = (counts) => Object.entries(counts).map(([name, count]) => (count > 1 ? `${name} × ${count}` : name)).join(", ");
 
 /** The process of a node. Its CPU usage is known only after two polls. */
@@ -53,8 +54,8 @@ function nodes({ nodes }) {
     );
   const well = nodes.filter((node) => ["running", "healed"].includes(node.state)).length;
   return [
-    heading("Nodes", `${number(well)} of ${number(nodes.length)} running`),
-    nodes.length ? h("ul.tiles", nodes.map(tile)) : empty("No node answers in this realm. Start one with agentbus run."),
+    heading("Nodes", nodes.length > 0 && `${number(well)} of ${number(nodes.length)} running`),
+    nodes.length ? h("ul.tiles", nodes.map(tile)) : nothing("No node answers in this realm. Start one with agentbus run."),
   ];
 }
 
@@ -63,7 +64,7 @@ function agent(facts, parameters) {
   const listed = (title, columns, rows, cells) => rows.length > 0 && section(title, table(columns, rows, cells));
   const series = (index) => facts.samples.map((sample) => ({ start: sample[3], end: sample[0], value: sample[index] }));
   return [
-    heading(name || "Agent", facts.instances.length ? facts.description : "No agent with this name is running."),
+    heading(name || "Agent", facts.instances.length ? facts.description : !sources.unseen.length && "No agent with this name is running."),
     (facts.instances.length > 0 || facts.samples.length > 0) && [
       rangeLinks("agent", parameters),
       h("div.charts", chart("Messages a second", series(1), number, parameters), chart("Mean latency", series(2), latency, parameters)),
@@ -86,7 +87,7 @@ function agent(facts, parameters) {
     listed("Instances", ["Node", "State", "#Restarts", "#Up"], facts.instances, (row) => [
       row.node, state(row.state), number(row.restarts), row.started_s ? duration(clock.now - row.started_s) : "–",
     ]),
-    section("Failures", facts.failures.length ? entries(facts.failures) : empty("No failure in the last 24 hours.")),
+    sectionIfKnown("Failures", facts.failures.length ? entries(facts.failures) : nothing("No failure in the last 24 hours.")),
   ];
 }
 
@@ -102,6 +103,7 @@ function runningTurns(turns, controls) {
 }
 
 const totals = (sum) =>
+  (sum.turns > 0 || !sources.unseen.length) &&
   figures(["Turns", number(sum.turns)], ["Tool calls", number(sum.tool_calls)], ["Tokens", number(sum.tokens)], ["Cents", number(sum.cents)]);
 
 function conversations({ running, conversations, budgets, sum }, parameters, controls) {
@@ -120,7 +122,7 @@ function conversations({ running, conversations, budgets, sum }, parameters, con
     heading("Conversations", "Turns that have a session, or have called a model or a tool, in the last 24 hours"),
     totals(sum),
     runningTurns(running, controls),
-    section("Sessions", conversations.length ? table(columns, conversations, cells, (row) => `${row.agent} ${row.session}`) : empty("No turn has ended yet.")),
+    sectionIfKnown("Sessions", conversations.length ? table(columns, conversations, cells, (row) => `${row.agent} ${row.session}`) : nothing("No turn has ended yet.")),
     budgets.length > 0 && section("Budgets", table(["Budget", "Owner", "For", "Share", "#Spent"], budgets, budget)),
   ];
 }
@@ -140,7 +142,7 @@ function conversation({ turns, running, sum, before }, parameters, controls) {
     heading(parameters.session || "Turns without a session", ["A conversation of ", agentLink(parameters.agent)]),
     totals(sum),
     runningTurns(running, controls),
-    section("Turns", turns.length ? turnTable(turns) : empty("No turn in the last 24 hours.")),
+    sectionIfKnown("Turns", turns.length ? turnTable(turns) : nothing("No turn in the last 24 hours.")),
     older("conversation", parameters, before),
   ];
 }
@@ -150,10 +152,10 @@ function turn(facts, { id = "" }, controls) {
   const cells = ([at, message, , answer]) => [h("span.time", at.slice(0, 12)), h("span.tree", message), answer];
   const forgotten = "No running node remembers this turn. Nodes keep their newest messages, and only until they stop.";
   const calls = section("Model calls, tool calls and approvals", waterfall(facts));
-  const causes = section("Causes and effects", tree.length ? table(["Time (UTC)", "Message", "Answer"], tree, cells) : empty(forgotten));
+  const causes = sectionIfKnown("Causes and effects", tree.length ? table(["Time (UTC)", "Message", "Answer"], tree, cells) : nothing(forgotten));
   if (facts.matches.length) return [heading("Several turns have this id", id), matches(facts.matches)];
   if (timeline) return [durableTurn(timeline, controls), facts.steps?.length > 0 && calls, tree.length > 0 && causes];
-  if (!turns.length && !running.length && !tree.length) return [heading("Turn", id), empty("This turn is not stored, and no running node remembers it.")];
+  if (!turns.length && !running.length && !tree.length) return [heading("Turn", id), nothing("This turn is not stored, and no running node remembers it.")];
   return [heading("Turn", id), runningTurns(running, controls), turns.length > 0 && section("Result", turnTable(turns)), calls, causes];
 }
 
@@ -171,7 +173,7 @@ function history(facts, parameters) {
   const { q = "" } = parameters;
   return [
     heading("History", "Failures, restarts, turns and actions of the last 24 hours", searchForm("history", "q", q, "Search the history")),
-    facts.entries.length ? entries(facts.entries) : empty(q ? "No entry contains all these words." : "The history is empty."),
+    facts.entries.length ? entries(facts.entries) : nothing(q ? "No entry contains all these words." : "The history is empty."),
     older("history", parameters, facts.before),
   ];
 }
@@ -194,7 +196,7 @@ function approvals({ calls: waiting, more, hint }, parameters, controls) {
   return [
     heading("Approvals", "Calls that wait for a person"),
     more > 0 && h("p.muted", `This page omits ${plural(more, "waiting call")}. List all calls with `, h("code", "agentbus approve ls"), "."),
-    waiting.length ? h("ul.stack", waiting.map(card)) : empty("No call is waiting."),
+    waiting.length ? h("ul.stack", waiting.map(card)) : nothing("No call is waiting."),
     waiting.length > 0 && hint && h("p.pager.muted", hint),
   ];
 }
