@@ -119,7 +119,7 @@ class SharedTallies:
             return own > self._last_write or record.actor != self._last_actor
         is_forgotten = len(record.writes) >= WRITERS and min(record.writes.values()) > self._first_write
         if is_forgotten:
-            self._ctx.log.error("one gossip round of additions may be lost, because this node was cut off for too long")
+            self._ctx.log.error("this node was disconnected for too long, so one gossip round of additions may be lost")
         return is_forgotten
 
 

@@ -171,7 +171,7 @@ class KeyTimeline:
     def _state_gaps(self) -> tuple[str, ...]:
         version = self._entry.version or self._types.first_version
         if self._entry.state and any(version < last.version for last in decode_history(self._types.history)[-1:]):
-            return (f"The state is not decoded, because it still has the state_version {version}.",)
+            return (f"The state is not decoded, because it still has state_version {version}.",)
         return ()
 
     def _state(self, pools: Pools) -> Message | bytes:

@@ -175,7 +175,7 @@ class Attachments:
         size = f" of {known.size:,} bytes" if known and known.size else ""
         return ContentNotFound(
             f"an image of this session cannot be fetched ({type(error).__name__}), so the history is incomplete. Start "
-            f"the node that has received the image. If that node's store is lost, attach the same file{size} to your "
+            f"the node that received the image. If that node's store is lost, attach the same file{size} to your "
             "next question, which restores the image. Without that file, start a new chat, or delete the session with "
             "`agentbus session rm`"
         )

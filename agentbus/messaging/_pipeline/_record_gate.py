@@ -79,7 +79,7 @@ class RecordGate:
                 "Check the audit log's disk or bucket."
             ) from None
         if error is not None:
-            raise StorageFailed(f"the event was not stored, because the audit log has refused its record: {error}")
+            raise StorageFailed(f"the event was not stored, because the audit log refused its record: {error}")
 
     def _advance(self, _written: object) -> None:
         """Release everything before the first record that is not written yet."""

@@ -114,7 +114,7 @@ class PageActions:
                 except Refused as error:
                     errors = errors or [str(error)]
         except AgentBusError as error:
-            errors.append(f"The action was then interrupted, and one more may have been changed: {error}")
+            errors.append(f"The action was then interrupted, and one more item may have been changed: {error}")
         finally:
             amount = f"{done:,}" if done == len(items) else f"{done:,} of {len(items):,}"
             text = words.format(amount) + "s" * (len(items) != 1)

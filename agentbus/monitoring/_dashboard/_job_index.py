@@ -140,7 +140,7 @@ def _jobs_by_type(decisions: Sequence[Json]) -> dict[str, dict[str, Job]]:
             continue
         jobs, at_s = found.setdefault(name, {}), decision["at_us"] / 1e6
         if what in ("not done", "failed it"):
-            jobs.setdefault(job_id, Job(job_id, at_s, [], reason or f"The attempt of {agent} has failed.", confirmed))
+            jobs.setdefault(job_id, Job(job_id, at_s, [], reason or f"The attempt by {agent} failed.", confirmed))
             continue
         if job_id not in jobs or not jobs[job_id].awards:  # A job has a decision for each of its winners.
             waited_s = _number(decision, "waited_s") if "waited_s" in decision["facts"] else None

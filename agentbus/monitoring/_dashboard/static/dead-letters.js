@@ -44,7 +44,7 @@ export function deadLetters(facts, { q = "", group: opened = "" }, controls) {
       group.expired > 0 && h("p", risk(group.expired)),
       !opened && h(
         "p.links",
-        isTurns ? link("Request and steps of the latest", "turn", group.place) : link("Payload and traceback of the latest", "dead-letter", { number: group.number }),
+        isTurns ? link("Request and steps of the latest turn", "turn", group.place) : link("Payload and traceback of the latest letter", "dead-letter", { number: group.number }),
         group.count > 1 && link(isTurns ? "List the turns" : "List the letters", "dead-letters", { q, group: group.group }),
       ),
     );
@@ -63,7 +63,7 @@ export function deadLetters(facts, { q = "", group: opened = "" }, controls) {
     stillReading(facts),
     amounts.length ? h("div.row.selection", h("strong", amounts.join(" and "), matching), all) : facts.complete && nothing(none),
     h("ul.stack", groups.map(card)),
-    more > 0 && empty(`${plural(more, "more group")} are not shown. Use the search.`),
+    more > 0 && empty(`${plural(more, "more group")} not shown. Search to narrow the list.`),
     rows.length > 0 && section(
       "Newest first",
       table(["Work", "Kind", "Time", "Handler", "Values", "Failure"], rows, cells, (row) => JSON.stringify(row.view)),
@@ -83,7 +83,7 @@ export function deadLetter({ letter }, parameters, controls) {
   );
   const read = letter.payload !== undefined;
   return [
-    heading(`Dead letter ${letter.number}`, link("All letters of this group", "dead-letters", { group: letter.group }), mayAct && buttons),
+    heading(`Dead letter ${letter.number}`, link("All letters in this group", "dead-letters", { group: letter.group }), mayAct && buttons),
     h(
       "div.card",
       h("h2", cause(letter)),

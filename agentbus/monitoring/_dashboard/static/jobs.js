@@ -93,7 +93,7 @@ function jobType({ name, jobs: recent, bidders, more_bidders, failures, unconfir
         bidders.length ? table(columns, bidders, (row) => bidder(row, colorOf(row.name)), (row) => row.name) : empty("No agent bids for this type."),
       ),
       more_bidders > 0 && h("p.muted.small", `The table leaves out ${plural(more_bidders, "bidder")} with the smallest shares.`),
-      unconfirmed > 0 && h("p.muted.small", `The bidders have reported ${plural(unconfirmed, "job")}, because the buyer has stopped or did not reply. Jobs that never started are missing.`),
+      unconfirmed > 0 && h("p.muted.small", `The data for ${plural(unconfirmed, "job")} comes from the bidders, because the buyer has stopped or did not reply. Jobs that never started are missing.`),
       failures.length > 0 && failedJobs(failures),
     ),
   );

@@ -45,7 +45,7 @@ export function otherRetries(action, body, what) {
     h(
       "ul",
       option("Use the recorded calls", "--recorded", { resolution: "recorded" }, "The recorded calls replace the calls that differ."),
-      option("Treat as new work", "--as-new", { resolution: "new" }, "The differing or undone calls take effect too."),
+      option("Treat as new work", "--as-new", { resolution: "new" }, "Calls that differ or were undone also take effect."),
       option("Force", "--force", { force: true }, "The retry starts even if it can repeat or skip an effect."),
     ),
   );
@@ -84,11 +84,11 @@ function blockerCard({ event, failures, since_s, error, stack }, { agent, id }, 
     `div.card.problem.${failures ? "bad" : "info"}`,
     h(
       "div.row",
-      h("h2", failures ? `${work} blocks this key` : `${work} is being handled, or waits for a copy`),
+      h("h2", failures ? `${work} blocks this key` : `${work} is being handled, or is waiting for a copy of the entity`),
       controls.includes("skip") && control("Skip", "skip", { agent, key: id }, question, { detail: `${work} of the key ${id}`, tone: "danger" }),
     ),
     h("p.muted", failures > 0 && [plural(failures, "failed attempt"), " since ", time(since_s), ". "], "The key's later messages wait for it."),
-    error && [h("p.advice", `The latest failure of ${agent}, which can belong to another key:`), failure(error, stack)],
+    error && [h("p.advice", `The latest failure of ${agent}, which may be for a different key:`), failure(error, stack)],
   );
 }
 
@@ -106,7 +106,7 @@ export function key({ timeline, blocker, searched }, { agent = "", key: name = "
     section(
       "Timeline",
       !searched && h("p.card", "The dashboard is still searching the log for this key's events."),
-      others.length ? entryTable(others) : searched && empty("The log has no events of this key."),
+      others.length ? entryTable(others) : searched && empty("The log has no events for this key."),
       omitted(timeline),
       gaps(timeline),
     ),

@@ -28,7 +28,7 @@ export function turns(facts, { state = "", q = "" }) {
     h("a.chip", { href: address("turns", { state: name, q }), "aria-current": name === state && "true" }, label, h("span.count", number(count(name))));
   const cells = (row) => [link(row.name, ...row.view), row.handler, turnStatus(row.state, row.stage), h("span.time", ago(row.at_s)), row.error];
   return [
-    heading("Turns", "Durable turns, with the most recently changed first", searchForm("turns", "q", q, "Method, id or error", { state })),
+    heading("Turns", "Durable turns, most recently changed first", searchForm("turns", "q", q, "Method, id or error", { state })),
     h("div.ranges.filters", { role: "group", "aria-label": "Filter by state" }, Object.entries(FILTERS).map(filter)),
     stillReading(facts),
     rows.length ? table(["Turn", "Method", "State", "Changed", "Error"], rows, cells, rowKey) : facts.complete && nothing("No stored turn matches."),
@@ -45,7 +45,7 @@ export function search(facts, { q = "" }) {
   const { rows, more, entities } = facts;
   const trimmed = q.trim();
   if (!q) return [heading("Search"), empty("Enter a turn's id, the id of a request, or an entity's key.")];
-  const none = "No stored turn, request, key or dead letter has this id. An ended turn is kept for a day if its request has an id, and otherwise for an hour.";
+  const none = "No stored turn, request, key or dead letter has this id. After a turn ends, it is kept for a day if its request has an id, and otherwise for an hour.";
   return [
     heading("Search", q),
     stillReading(facts),

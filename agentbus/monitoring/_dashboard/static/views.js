@@ -55,7 +55,7 @@ function nodes({ nodes }) {
   const well = nodes.filter((node) => ["running", "healed"].includes(node.state)).length;
   return [
     heading("Nodes", nodes.length > 0 && `${number(well)} of ${number(nodes.length)} running`),
-    nodes.length ? h("ul.tiles", nodes.map(tile)) : nothing("No node answers in this realm. Start one with agentbus run."),
+    nodes.length ? h("ul.tiles", nodes.map(tile)) : nothing("No node in this realm is responding. Start one with agentbus run."),
   ];
 }
 
@@ -87,7 +87,7 @@ function agent(facts, parameters) {
     listed("Instances", ["Node", "State", "#Restarts", "#Up"], facts.instances, (row) => [
       row.node, state(row.state), number(row.restarts), row.started_s ? duration(clock.now - row.started_s) : "–",
     ]),
-    sectionIfKnown("Failures", facts.failures.length ? entries(facts.failures) : nothing("No failure in the last 24 hours.")),
+    sectionIfKnown("Failures", facts.failures.length ? entries(facts.failures) : nothing("No failures in the last 24 hours.")),
   ];
 }
 
@@ -142,7 +142,7 @@ function conversation({ turns, running, sum, before }, parameters, controls) {
     heading(parameters.session || "Turns without a session", ["A conversation of ", agentLink(parameters.agent)]),
     totals(sum),
     runningTurns(running, controls),
-    sectionIfKnown("Turns", turns.length ? turnTable(turns) : nothing("No turn in the last 24 hours.")),
+    sectionIfKnown("Turns", turns.length ? turnTable(turns) : nothing("No turns in the last 24 hours.")),
     older("conversation", parameters, before),
   ];
 }
@@ -155,7 +155,7 @@ function turn(facts, { id = "" }, controls) {
   const causes = sectionIfKnown("Causes and effects", tree.length ? table(["Time (UTC)", "Message", "Answer"], tree, cells) : nothing(forgotten));
   if (facts.matches.length) return [heading("Several turns have this id", id), matches(facts.matches)];
   if (timeline) return [durableTurn(timeline, controls), facts.steps?.length > 0 && calls, tree.length > 0 && causes];
-  if (!turns.length && !running.length && !tree.length) return [heading("Turn", id), nothing("This turn is not stored, and no running node remembers it.")];
+  if (!turns.length && !running.length && !tree.length) return [heading("Turn", id), nothing("This turn is not stored, and no running node has a record of it.")];
   return [heading("Turn", id), runningTurns(running, controls), turns.length > 0 && section("Result", turnTable(turns)), calls, causes];
 }
 
