@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from math import inf
+from math import inf, isnan
 
+from ._departure import DepartureDetector
 from ._machine import HANDLERS
 from ._model import ANOMALY, LEARNING, IncidentRecord, Reading, StreamState
 from ._stream import WatchedStream
@@ -21,6 +22,8 @@ HANG_SEVERITY = 4.0
 MISSED_BURSTS = 16.0
 """The further bursts of calls that must be missing after a rate has fallen. A single call is a burst too."""
 BURST_MEMORY = 200
+STARTUP_SLOTS = 4
+"""The slots of the profile that the first hour overlaps."""
 SLACK_S = 0.001
 """A mean duration that has risen by less is no incident, because a busy event loop causes such a rise too."""
 
@@ -54,7 +57,11 @@ class HandlerStream(WatchedStream):
 
 
 class RateStream(HandlerStream):
-    """The calls of a second. Calls often come in bursts, so a fall counts only when it is more than a long pause."""
+    """The calls of a second.
+
+    Calls often come in bursts, so a fall counts only when it is more than a long pause. Each morning and each scheduled
+    job is a rise, so a rise counts only when the same time of an earlier week is known.
+    """
 
     def __init__(self, window_s: float) -> None:
         super().__init__(window_s)
@@ -62,17 +69,24 @@ class RateStream(HandlerStream):
         self._previous: float | None = None  # the rate of the last interval
         self._squares = 0.0  # This and the next field are decaying sums, whose ratio is the size of a burst.
         self._rates = 0.0
+        self._has_calls = False
 
     def add(self, calls: int, clock_s: float, now: float) -> None:
+        if calls and not self._has_calls:
+            self._has_calls = True
+            self._forget_startup()
         rate = calls / INTERVAL_S
         self.observe_batch(clock_s, 1, rate, now)
-        self._departures.noise.unit = 1 / INTERVAL_S  # A constant rate would never reveal the size of one call.
-        if (departure := self._departures.departure) is None:
+        departures = self._departures
+        departures.noise.unit = 1 / INTERVAL_S  # A constant rate would never reveal the size of one call.
+        if departures.departure is None:
             self._learn_bursts(rate)
-        elif self._missed < MISSED_BURSTS and not departure.is_rise:
-            usual = self._departures.reading(rate).usual_low
-            if usual > 0:
-                self._missed = max(0.0, self._missed + (usual - rate) / self._burst(usual))
+            if calls and not departures.knows_week and rate > departures.reading(rate).usual_high:
+                departures.discard_means()
+        elif self._missed < MISSED_BURSTS and not departures.departure.is_rise:
+            usual = departures.reading(rate).usual_low
+            if usual > 0:  # Only a rate below half the usual rate adds up. Chance alone would reach a higher limit.
+                self._missed = max(0.0, self._missed + (usual - 2 * rate) / self._burst(usual))
         self._previous = rate
 
     def poll(self, now: float) -> StreamState:
@@ -83,6 +97,13 @@ class RateStream(HandlerStream):
         if self._departures.departure is None:
             self._missed = 0.0
         return state
+
+    def _forget_startup(self) -> None:
+        """Forget a short wait for the very first call, which would make a standstill normal for a day."""
+        history = self._departures.history
+        means = [each for each in history.series.means if not isnan(each)]
+        if len(means) <= STARTUP_SLOTS and not any(means) and self._departures.departure is None:
+            self._departures = DepartureDetector(history.first_own)
 
     def _learn_bursts(self, rate: float) -> None:
         if self._previous is not None and (rate or self._previous):

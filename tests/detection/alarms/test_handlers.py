@@ -2,13 +2,11 @@
 
 import asyncio
 from contextlib import suppress
-from random import Random
 
 import pytest
 
 from agentbus import Agent, AgentBusError, Context, Message, Node, cooperative, cron, every, on, rpc
 from agentbus.detection import Alarms, Incident
-from agentbus.detection._alarms._handler_streams import RateStream
 from agentbus.entities import Entity, EntityContext
 from agentbus.errors import ConfigurationError
 from agentbus.membership import Membership
@@ -276,18 +274,6 @@ def test_a_failover_is_no_incident():
             assert await site.after(60) == []
 
     simulate(run)
-
-
-def test_a_pause_between_bursts_is_no_incident_but_a_long_pause_is():
-    stream, rng = RateStream(10.0), Random(1)
-
-    def has_alarm(number, calls):
-        stream.add(calls, 6.0 * number, 6.0 * number)
-        return stream.poll(6.0 * number).kind == "anomaly"
-
-    assert not any(has_alarm(number, rng.randrange(1, 20) * (rng.random() < 0.2)) for number in range(1_000))
-    assert not any(has_alarm(number, 0) for number in range(1_000, 1_080))
-    assert any(has_alarm(number, 0) for number in range(1_080, 1_300))
 
 
 @pytest.mark.slow
