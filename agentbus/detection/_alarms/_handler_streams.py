@@ -81,12 +81,12 @@ class RateStream(HandlerStream):
         departures.noise.unit = 1 / INTERVAL_S  # A constant rate would never reveal the size of one call.
         if departures.departure is None:
             self._learn_bursts(rate)
-            if calls and not departures.knows_week and rate > departures.reading(rate).usual_high:
-                departures.discard_means()
         elif self._missed < MISSED_BURSTS and not departures.departure.is_rise:
             usual = departures.reading(rate).usual_low
             if usual > 0:  # Only a rate below half the usual rate adds up. Chance alone would reach a higher limit.
                 self._missed = max(0.0, self._missed + (usual - 2 * rate) / self._burst(usual))
+        if calls and not departures.knows_week and self._is_harmless(rate):
+            departures.discard_means()  # The normal mean follows the traffic only while there is no departure.
         self._previous = rate
 
     def poll(self, now: float) -> StreamState:
@@ -97,6 +97,13 @@ class RateStream(HandlerStream):
         if self._departures.departure is None:
             self._missed = 0.0
         return state
+
+    def _is_harmless(self, rate: float) -> bool:
+        """Return whether a rate is part of a rise, or makes up for a pause that has started no incident."""
+        departure = self._departures.departure
+        if departure is None:
+            return rate > self._departures.reading(rate).usual_high
+        return not departure.is_rise and not self._missed and self.incident is None
 
     def _forget_startup(self) -> None:
         """Forget a short wait for the very first call, which would make a standstill normal for a day."""

@@ -75,3 +75,18 @@ def test_a_pause_between_bursts_is_no_incident_but_a_long_pause_is():
 def test_bursts_that_become_a_little_rarer_after_a_pause_are_no_incident(seed):
     rng = Random(seed)
     assert Traffic().alarms([*bursts(1_000, 0.2, rng), *[0] * 60, *bursts(2_000, 0.12, rng)]) == 0
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_bursts_that_fade_in_the_first_night_are_no_incident(seed):
+    rng, traffic = Random(seed), Traffic()
+    assert traffic.alarms([*bursts(HOUR, 0.2, rng), *[0] * 60]) == 0
+    for hour in range(1, 8):
+        assert traffic.alarms(bursts(HOUR, 0.2 * 0.75**hour, rng)) == 0
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_loss_of_most_bursts_is_an_incident(seed):
+    rng, traffic = Random(seed), Traffic()
+    assert traffic.alarms(bursts(HOUR, 0.5, rng)) == 0
+    assert traffic.alarms(bursts(HOUR, 0.05, rng))
