@@ -70,6 +70,12 @@ class AnomalyTracker:
             self.relearn_level()
             self._history.blocks.clear()
 
+    def dismiss_anomaly(self) -> None:
+        """Forget the current anomaly, because it is the recovery from a fault that the detector took for normal."""
+        self._deviation = None
+        self._ended = None
+        self.end_changes(forgets_level=False)
+
     def rescale(self, factor: float) -> None:
         """Adapt the profile to a new normal level. NaN discards it."""
         self._scale *= factor

@@ -25,6 +25,12 @@ CYCLE_PER_S = 0.6 / 3600
 """The share of its level by which a steep daily cycle moves a stream in a second."""
 
 
+def severity_of(level: float, normal: float, noise: float) -> float:
+    # The lower bounds keep the noise around 0 from changing the factor.
+    smaller = max(min(level, normal), normal / 50) if normal > 0 else -normal
+    return (level - normal) / (max(smaller, noise / 2) or 1.0)
+
+
 class Deviation:
     """One anomaly of a stream, which starts at the level `value`.
 
@@ -99,10 +105,7 @@ class Deviation:
         self.worst = max(self.worst, abs(severity))
 
     def _severity(self, block: Block) -> float:
-        normal = self.baseline.level(block)
-        # The lower bounds keep the noise around 0 from changing the factor.
-        smaller = max(min(block.level, normal), normal / 50) if normal > 0 else -normal
-        return (block.level - normal) / (max(smaller, self.baseline.noise(block) / 2) or 1.0)
+        return severity_of(block.level, self.baseline.level(block), self.baseline.noise(block))
 
     def _is_worse(self, block: Block) -> bool:
         severity = self._severity(block)

@@ -12,7 +12,11 @@ from statistics import median_high
 
 SILENT_INTERVALS = 10
 FIRST_SILENCE_S = 900.0
-"""The permitted silence while the usual interval is unknown."""
+"""The least permitted silence while the usual interval is unknown."""
+PAUSES = 15
+"""The number of pauses from which the usual interval is learned."""
+FIRST_CHANCE, LONGEST_FIRST_S = 1e-4, 2 * 86_400.0
+"""With fewer pauses, a silence must be this improbable, or last for this long."""
 MISSED_READINGS = 16.0
 """A Poisson process misses this many readings in one of nine million pauses."""
 LEAST_SILENCE_S = 60.0
@@ -38,7 +42,7 @@ class SilenceDetector:
         self.interval_s = 0.0
         self.pause_s = 0.0
         self.longest_gap = 0.0
-        self._pauses_s: deque[float] = deque(maxlen=15)
+        self._pauses_s: deque[float] = deque(maxlen=PAUSES)
         self._has_readings = False
         self._polled_at: float | None = None
         self._due_s = 0.0  # the part of the pause that normally has readings
@@ -48,8 +52,13 @@ class SilenceDetector:
         self._is_silent = False
         self._silent_at = -inf  # the end of the last silence
 
-    def is_silent(self, now: float, arrivals: int, normal_per_s: float | None, *, is_periodic: bool) -> bool:
-        """Count the readings since the last call. `normal_per_s` is their normal rate at this time, if it is known."""
+    def is_silent(
+        self, now: float, arrivals: int, normal_per_s: float | None, *, is_periodic: bool, is_new: bool
+    ) -> bool:
+        """Count the readings since the last call. `normal_per_s` is their normal rate at this time, if it is known.
+
+        A stream `is_new` if it has had only a few records, including those of its predecessors.
+        """
         elapsed_s = 0.0 if self._polled_at is None else now - self._polled_at
         self._polled_at = now
         self.pause_s += elapsed_s
@@ -61,6 +70,8 @@ class SilenceDetector:
         recent_per_s = self._readings / self._span_s if self._span_s else 0.0
         self._missed += elapsed_s * (recent_per_s if normal_per_s is None else normal_per_s)
         self._due_s += 0.0 if normal_per_s == 0 else elapsed_s
+        if is_new and self._has_readings and self.pause_s < self._plausible_pause_s():
+            return False
         is_young = len(self._pauses_s) <= 2
         if is_periodic or (is_young and normal_per_s is None):
             limit_s = max(FIRST_SILENCE_S if is_young else self._window_s, SILENT_INTERVALS * self.interval_s)
@@ -71,9 +82,19 @@ class SilenceDetector:
 
     @property
     def _limit(self) -> float:
-        """The recent rate is uncertain after few arrivals."""
-        doubt = 1 + 16 / (1 + len(self._pauses_s)) if len(self._pauses_s) < 15 and not self.longest_gap else 1.0
-        return max(doubt * MISSED_READINGS, 2 * self.longest_gap)
+        return max(MISSED_READINGS, 2 * self.longest_gap)
+
+    def _plausible_pause_s(self) -> float:
+        """Return the longest pause that the first few pauses do not rule out.
+
+        After n random pauses that add up to T, the next pause exceeds x with the probability (1 + x / T) ** -n.
+        """
+        pauses_s = self._pauses_s
+        if not pauses_s:
+            return LONGEST_FIRST_S
+        if len(pauses_s) == PAUSES or (len(pauses_s) > 2 and max(pauses_s) < 1.2 * min(pauses_s)):
+            return 0.0
+        return min(sum(pauses_s) * (FIRST_CHANCE ** (-1 / len(pauses_s)) - 1), LONGEST_FIRST_S)
 
     def _end_pause(self, now: float, arrivals: int) -> None:
         if self._has_readings:

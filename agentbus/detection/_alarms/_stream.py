@@ -26,6 +26,8 @@ HOLD_RECORDS = 8
 STUCK_RECORDS = 12
 MIN_CHANGES = 24
 """A stream can be stuck only after its value has changed this often."""
+RELEARN_RECORDS = 100
+"""A chosen detector that has learned an inherited fault may flag the normal level for this many records."""
 REFRESH_S = 10.0
 """How often the value of an anomaly is renewed. Each new value must spread to all nodes."""
 
@@ -57,6 +59,7 @@ class WatchedStream:
         self._departures = DepartureDetector(0)
         self._silence = SilenceDetector(window_s, silent_s)
         self._inherited: InheritedAlarm | None = None
+        self._repaired: tuple[InheritedAlarm, int] | None = None  # the last inherited alarm, and its last record
         self._started_s = inf  # the clock at the first call of `note_fleet`
         self._noted_id = ""  # of the last incident that this stream has been compared with
         self._is_cleared = False  # whether that incident does not affect this stream
@@ -224,10 +227,19 @@ class WatchedStream:
         self._began_faulty |= departures.departure is not None and self._anomalies.is_learning
         if not self._anomalies.is_anomalous(timestamp_s, value, is_faulty=is_faulty):
             return False
+        if self._has_detector and self._is_recovery(value):
+            self._anomalies.dismiss_anomaly()
+            return False
         if departures.share == 1 or self._anomalous or self._has_detector:
             return True
         self._anomalies.end_changes(forgets_level=True)  # The nodes may just share a count differently.
         return False
+
+    def _is_recovery(self, value: float) -> bool:
+        inherited, last_record = self._repaired or (None, 0)
+        if self._inherited or self._departures.records > last_record + RELEARN_RECORDS:
+            inherited = self._inherited
+        return inherited is not None and inherited.kind == ANOMALY and inherited.is_recovery(value)
 
     def _follow_departure(self, record: MeanRecord, *, is_changed: bool) -> bool:
         """Pass a record to the `DepartureDetector`. Return False if that ends the changes of the tracker."""
@@ -270,6 +282,7 @@ class WatchedStream:
             self._began_faulty = False
             if inherited.is_confirmed:
                 self._departures.relearn_mean()
+                self._repaired = inherited, self._departures.records
             return ""
         return inherited.kind if inherited.is_confirmed else ""
 
@@ -277,7 +290,11 @@ class WatchedStream:
         departure = self._departures.alarm
         # An earlier fault can distort the tracker's baseline, but not the weekly means.
         is_measured = departure is not None and self._departures.knows_week and not self._has_detector
-        if is_changed and not self._began_faulty and not is_measured:
+        inherited = self._inherited
+        if inherited and inherited.kind == ANOMALY and (self._has_detector or not departure):
+            self._evidence = inherited.reading
+            self._severity = inherited.severity
+        elif is_changed and not self._began_faulty and not is_measured:
             self._evidence = self._anomalies.evidence(value)
             self._severity = self._anomalies.severity
         elif departure and not self._has_detector:
@@ -287,8 +304,6 @@ class WatchedStream:
             is_similar = 0.4 < self._severity / departure.severity < 2.5
             if not is_similar and (departure.severity != self._departure_severity or not self._severity):
                 self._severity = departure.severity
-        elif self._inherited and self._inherited.is_confirmed:
-            self._evidence = self._inherited.reading
         else:
             self._evidence = self._anomalies.evidence(value)
             self._severity = self._anomalies.severity
@@ -309,7 +324,9 @@ class WatchedStream:
     def _alarm_state(self, now: float) -> StreamState:
         arrivals, self._arrivals = self._arrivals, 0
         normal_per_s = None if arrivals else self._readings_per_s(self._departures.history)
-        is_silent = self._silence.is_silent(now, arrivals, normal_per_s, is_periodic=self._is_periodic)
+        is_silent = self._silence.is_silent(
+            now, arrivals, normal_per_s, is_periodic=self._is_periodic, is_new=self._departures.is_learning
+        )
         hold_s = max(self._window_s, HOLD_RECORDS * self._silence.interval_s)
         if is_silent:
             self._records_left = 0

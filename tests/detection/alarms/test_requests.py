@@ -14,9 +14,9 @@ HOUR_S, DAY_S = 3600, 86_400
 class Requests:
     """A stream whose requests arrive at random times."""
 
-    def __init__(self, silent_s=None):
+    def __init__(self, silent_s=None, seed=1):
         self.stream = WatchedStream(10.0, None, 0.5, silent_s, None)
-        self.rng = Random(1)
+        self.rng = Random(seed)
         self.now = 0.0
 
     def run(self, seconds, per_s, reading=lambda rng: 1.0, poll_s=1.0):
@@ -70,6 +70,20 @@ def test_frequent_short_bursts_become_normal():
     for seconds in (10, 20, 15, 20, 10, 20, 40, 20):
         assert requests.run(seconds, 5, durations(10)) + requests.run(100, 5, durations(1)) == []
     assert [kind for kind, _ in requests.run(300, 5, durations(10))] == ["anomaly"]
+
+
+@pytest.mark.parametrize("interval_s", [600, HOUR_S, 6 * HOUR_S])
+def test_the_first_pauses_of_a_slow_stream_are_no_silence(interval_s):
+    for seed in range(20):
+        requests = Requests(seed=seed)
+        requests.stream.observe(0.0, 1.0, 0.0)
+        assert requests.run(20 * interval_s, 1 / interval_s, durations(1), poll_s=interval_s / 5) == []
+
+
+def test_a_stream_that_stops_after_its_first_reading_becomes_silent():
+    requests = Requests()
+    requests.stream.observe(0.0, 1.0, 0.0)
+    assert [kind for kind, _ in requests.run(3 * DAY_S, 0, poll_s=HOUR_S)] == ["silent"]
 
 
 @pytest.mark.parametrize(("silent_s", "nightly"), [(None, []), (1800, ["silent"])])

@@ -13,18 +13,20 @@ pytestmark = pytest.mark.slow
 class Service(Agent):
     """Holds the level of all nodes, and receives the reports."""
 
-    def __init__(self):
-        self.level = 50.0
+    def __init__(self, level, detector):
+        self.level = level
+        self.detector = detector
         self.reports = []
         self.alarms = {}
 
     @on(Incident)
     async def note(self, incident: Incident, ctx: Context) -> None:
-        if incident.state != "grown":
-            self.reports.append(incident.state)
+        self.reports.append(incident.state)
 
     async def start(self, sim, name):
         self.alarms[name] = Alarms()
+        if self.detector:
+            self.alarms[name].watch("metric", detector=self.detector)
         await sim.node(name, agents=[Membership(), self.alarms[name], Web(self.alarms[name], self)])
 
 
@@ -39,13 +41,14 @@ class Web(Agent):
             self.alarms.observe("metric", self.service.level * ctx.rng.gauss(1, 0.01))
 
 
-async def trained(sim, names, level=50.0):
-    service = Service()
-    service.level = level
+async def trained(sim, names, level=50.0, detector=None):
+    service = Service(level, detector)
     await sim.node("office", agents=[service])
     for name in names:
         await service.start(sim, name)
     await sim.sleep(30)
+    if detector:
+        service.reports.clear()  # A detector may flag the noise of its first readings.
     return service
 
 
@@ -64,14 +67,23 @@ def test_a_bad_release_starts_an_incident_and_its_rollback_ends_it(level):
 
 
 @pytest.mark.parametrize(
-    ("normal", "faulty", "has_witness"),
-    [(50.0, 500.0, False), (50.0, 500.0, True), (50.0, 60.0, False), (-20.0, -5.0, True), (50.0, None, False)],
+    ("normal", "faulty", "has_witness", "detector"),
+    [
+        (50.0, 500.0, False, None),
+        (50.0, 500.0, True, None),
+        (50.0, 60.0, False, None),
+        (-20.0, -5.0, True, None),
+        (50.0, None, False, None),
+        (50.0, 500.0, False, "default"),
+        (50.0, 10.0, True, "default"),
+        (50.0, 60.0, False, "best"),
+    ],
 )
-def test_a_replacement_continues_the_incident(normal, faulty, has_witness):
+def test_a_replacement_continues_the_incident(normal, faulty, has_witness, detector):
     async def run(sim):
         if has_witness:
             await sim.node("witness", agents=[Membership(), Alarms()])
-        service = await trained(sim, "a", normal)
+        service = await trained(sim, "a", normal, detector)
         service.level = faulty
         await sim.sleep(20)
         await sim.stop("a")
@@ -82,6 +94,22 @@ def test_a_replacement_continues_the_incident(normal, faulty, has_witness):
         service.level = normal
         await sim.sleep(25)
         assert service.reports == ["started", "ended"]
+
+    Simulation().run(run)
+
+
+@pytest.mark.parametrize("detector", [None, "default"])
+def test_a_replacement_reports_that_the_fault_gets_much_worse(detector):
+    async def run(sim):
+        service = await trained(sim, "a", detector=detector)
+        service.level = 60.0
+        await sim.sleep(20)
+        await sim.stop("a")
+        await service.start(sim, "b")
+        await sim.sleep(35)
+        service.level = 500.0
+        await sim.sleep(20)
+        assert service.reports == ["started", "grown"]
 
     Simulation().run(run)
 
