@@ -167,15 +167,17 @@ def test_errors_that_rise_from_2_to_50_percent_page_within_a_minute():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("factor", "events"), [(10, ["shop.buy/duration_s started"]), (0.1, [])])
-def test_a_slower_release_pages_and_a_faster_release_does_not(factor, events):
+def test_a_faster_release_does_not_page_and_a_slower_release_does():
     async def run(sim):
-        async with Site(sim, 1) as site:
+        async with Site(sim, 2) as site:
             await site.host("web-1", Shop(Health(0.05)))
             assert await site.after(WARM_S) == []
-            await site.host("web-2", Shop(Health(0.05 * factor)))
+            await site.host("web-2", Shop(Health(0.005)))
             await sim.stop("web-1")
-            assert await site.after(60) == events
+            assert await site.after(60) == []
+            await site.host("web-3", Shop(Health(0.5)))
+            await sim.stop("web-2")
+            assert await site.after(60) == ["shop.buy/duration_s started"]
 
     simulate(run)
 
@@ -193,7 +195,7 @@ def test_handlers_of_every_kind_are_watched():
         )
 
     async def run(sim):
-        async with Site(sim, 3, call) as site:
+        async with Site(sim, 6, call) as site:
             alarms = await site.host("a", Depot(health := Health()), Tabs(health))
             assert await site.after(WARM_S) == []
             assert sorted(alarms._handlers.metrics.handlers) == sorted([*busy, "depot.report"])
@@ -205,21 +207,18 @@ def test_handlers_of_every_kind_are_watched():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("handler", "call"),
-    [
-        ("note", lambda node: node.publish(Bought())),
-        ("ship", lambda node: node.submit(Depot.ship, Ship(), to="depot")),
-        ("sweep", lambda _: asyncio.sleep(0)),
-    ],
-)
-def test_a_handler_that_hangs_pages(handler, call):
+def test_handlers_that_hang_page():
+    async def call(node):
+        await node.publish(Bought())
+        await node.submit(Depot.ship, Ship(), to="depot")
+
     async def run(sim):
-        async with Site(sim, 3, call) as site:
+        async with Site(sim, 6, call) as site:
             await site.host("a", Depot(health := Health()))
             assert await site.after(WARM_S) == []
             health.takes_s = 1e6
-            assert f"depot.{handler}/duration_s started" in await site.after(60)
+            hangs = {f"depot.{handler}/duration_s started" for handler in ("note", "ship", "sweep")}
+            assert hangs <= {*await site.after(60)}
 
     simulate(run)
 
@@ -227,7 +226,7 @@ def test_a_handler_that_hangs_pages(handler, call):
 @pytest.mark.slow
 def test_the_rate_is_that_of_all_copies():
     async def run(sim):
-        async with Site(sim, 0.5) as site:
+        async with Site(sim, 1) as site:
             await site.host("a", Shop(Health()))
             assert await site.after(WARM_S) == []
             alarms = Alarms(handlers=True)  # The copies on this node take five sixths of the requests.
@@ -244,7 +243,7 @@ def test_the_rate_is_that_of_all_copies():
 @pytest.mark.slow
 def test_a_release_that_hangs_from_its_first_call_pages_once():
     async def run(sim):
-        async with Site(sim, 3, lambda node: node.publish(Bought())) as site:
+        async with Site(sim, 6, lambda node: node.publish(Bought())) as site:
             await site.host("web-1", Depot(Health()))
             assert await site.after(WARM_S) == []
             await sim.stop("web-1")
@@ -261,7 +260,7 @@ def test_a_failover_is_no_incident():
     class Till(Agent):
         singleton = True
 
-        @every(0.2)
+        @every(1)
         async def count(self, ctx: Context) -> None:
             pass
 
