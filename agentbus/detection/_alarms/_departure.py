@@ -3,7 +3,7 @@
 The normal mean comes from the stored profile, so a new process is judged by what its predecessors have learned. Each
 record adds its evidence to one cumulative sum for each of four possible faults (CUSUM: E. S. Page, Biometrika 41,
 1954). The threshold grows with the logarithm of the rate of records, so all rates have about the same chance of a false
-alarm in a year. The evidence of one record is limited, so that neither a spike nor a heavy tail is enough.
+alarm in a year, or in four weeks if records are scarce. The evidence of one record is limited, so that neither a spike nor a heavy tail is enough.
 
 A record is learned only when the sums no longer suspect it. A departure ends when a further sum shows that the stream
 is back. A night without traffic gives no evidence, and therefore ends nothing.
@@ -12,8 +12,9 @@ is back. A night without traffic gives no evidence, and therefore ends nothing.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from math import exp, isnan, log, nan, sqrt
+from math import exp, inf, isnan, log, nan, sqrt
 from typing import NamedTuple
 
 from ._bursts import BurstModel
@@ -21,16 +22,17 @@ from ._departure_state import Departure
 from ._level_archive import SLOT_S
 from ._model import Reading
 from ._noise import TINY, NoiseModel
-from ._records import MeanRecord
+from ._records import NOISY_S, MeanRecord
 from ._schedule import DAYS_IN_A_ROW
 from ._slot_history import Expectation, SlotHistory, SlotSeries
 
 RISE, FALL, STANDSTILL = 3.0, 0.25, 0.02
 FACTORS = (STANDSTILL, FALL, RISE, 12.0)
-"""The faults that are looked for, as factors of the normal mean."""
+"""The faults that are looked for, as factors of the normal mean. A further sum looks for a rise of the logarithms."""
+SUMS = len(FACTORS) + 1
 TOLERANCE, SCATTERS = 1.25, 4.0
 """The normal range is widened by this factor, or by this many of the stream's usual errors of prediction."""
-YEAR_S = 365 * 86_400
+YEAR_S, FOUR_WEEKS_S = 365 * 86_400, 28 * 86_400
 RECORDS = 5.5
 """The threshold, divided by the greatest evidence of one record."""
 END_SHARE = 0.8
@@ -75,6 +77,7 @@ class LearnedMeans(NamedTuple):
     normal: NormalLevel
     noise: NoiseModel
     bursts: tuple[BurstModel, BurstModel]
+    sums: Sequence[float] = (0.0,) * SUMS
 
 
 class DepartureDetector:
@@ -99,7 +102,7 @@ class DepartureDetector:
         self.rescaled_by: float | None = None
         self.records = 0  # of this process
         self._scale = 1.0  # the product of all such factors
-        self._sums = [0.0] * len(FACTORS)
+        self._sums = [0.0] * SUMS
         self._pending: deque[MeanRecord] = deque()  # the records that are not learned yet
         self._latest: MeanRecord | None = None
         self._learned: deque[MeanRecord] = deque(maxlen=2)
@@ -129,7 +132,7 @@ class DepartureDetector:
         return found if found and found.is_confirmed and not found.is_scheduled else None
 
     def learned(self) -> LearnedMeans:
-        return LearnedMeans(self.history.series, self.normal, self.noise, self._bursts)
+        return LearnedMeans(self.history.series, self.normal, self.noise, self._bursts, self._sums)
 
     def restore(self, last_slot: int, stored: LearnedMeans) -> None:
         """Adopt a profile for the time before the first record. A later call must pass a newer save of it."""
@@ -143,7 +146,9 @@ class DepartureDetector:
             self.normal = NormalLevel(expected.typical, WARM_UP, WARM_UP, self.normal.interval_s)
             self.noise.recent = GUESSED_DISPERSION
         if self.departure is None and not self.is_learning and self.records < WARM_UP:
-            self._sums = [0.0] * len(FACTORS)
+            # A restart must not discard the evidence of a fault that has just begun.
+            is_continued = 0 <= self.history.first_own - last_slot <= 1 and len(self._pending) == self.records
+            self._sums = list(stored.sums) if is_continued else [0.0] * SUMS
             for record in self._pending:
                 self._accumulate(record)
 
@@ -182,14 +187,14 @@ class DepartureDetector:
             return
         self._accumulate(record)
         strongest = max(self._sums)
-        if strongest >= self._threshold:
-            factor = FACTORS[self._sums.index(strongest)]
+        if strongest >= (threshold := self._start_threshold):
+            factor = (*FACTORS, RISE)[self._sums.index(strongest)]
             if may_start or self.knows_week or (factor == STANDSTILL and self.history.knows_two_days):
                 latest = list(self._pending)[-int(RECORDS) :]
                 level = sum(each.mean * each.readings for each in latest) / sum(each.readings for each in latest)
                 self._depart(level, is_rise=factor > 1)
                 return
-            self._sums = [min(each, self._threshold) for each in self._sums]
+            self._sums = [min(each, threshold) for each in self._sums]
         while len(self._pending) > (self._patience if strongest else 0):
             self._learn(self._pending.popleft())
 
@@ -197,12 +202,12 @@ class DepartureDetector:
         """Forget the recent mean, because it was learned during a fault."""
         self.normal.records = 0
         self._pending.clear()
-        self._sums = [0.0] * len(FACTORS)
+        self._sums = [0.0] * SUMS
 
     def discard_means(self) -> None:
         """Keep a stream from departing. Its history still counts the readings."""
         self.departure = None
-        self._sums = [0.0] * len(FACTORS)
+        self._sums = [0.0] * SUMS
 
     def reading(self, value: float) -> Reading:
         """Return a value with the range of normal means."""
@@ -212,6 +217,13 @@ class DepartureDetector:
     @property
     def _threshold(self) -> float:
         return log(YEAR_S / min(max(self.normal.interval_s, 1.0), SLOT_S))
+
+    @property
+    def _start_threshold(self) -> float:
+        """A slow stream would need hours for the full threshold. Noisy averages keep it, as their errors correlate."""
+        is_independent = self.has_outcomes or not self.noise.is_noisy(self.normal.mean)
+        is_scarce = self.normal.interval_s >= NOISY_S and is_independent
+        return self._threshold - (log(YEAR_S / FOUR_WEEKS_S) if is_scarce else 0.0)
 
     @property
     def _patience(self) -> float:
@@ -283,6 +295,13 @@ class DepartureDetector:
             return -0.1  # Nothing can fall, and the earlier evidence fades.
         return self.noise.evidence(record, min(factor * expected.low, 2 * factor * bound), bound)
 
+    def _log_evidence(self, record: MeanRecord, expected: Expectation) -> float:
+        """Single durations are skewed, so their logarithms show a rise much sooner than their mean does."""
+        if not self.has_outcomes or self.noise.unit > RARE * expected.high:
+            return -inf
+        bound = self._upper_bound(expected)
+        return self.noise.log_evidence(record, max(RISE * expected.high, 2 * bound), bound)
+
     def _limited(self, evidence: float) -> float:
         limit = self._threshold / RECORDS
         return min(max(evidence, -2 * limit), limit)
@@ -290,12 +309,12 @@ class DepartureDetector:
     def _accumulate(self, record: MeanRecord) -> None:
         expected = self._expectation()
         falls, rises = self._bursts
-        # A schedule that is still being learned also causes runs of low records, and must not delay an outage much.
-        limits = max(falls.evidence_limit, self._threshold / (1.5 * RECORDS)), rises.evidence_limit
-        self._sums = [
-            max(0.0, total + min(self._limited(self._evidence(record, factor, expected)), limits[factor > 1]))
-            for total, factor in zip(self._sums, FACTORS, strict=True)
-        ]
+        # The runs of low records of a precise stream come from learning its schedule, and must not delay an outage.
+        least = 0.0 if self.noise.is_noisy(expected.low) else self._threshold / (1.5 * RECORDS)
+        limits = max(falls.evidence_limit, least), rises.evidence_limit
+        steps = [min(self._evidence(record, factor, expected), limits[factor > 1]) for factor in FACTORS]
+        steps.append(min(self._log_evidence(record, expected), rises.evidence_limit))
+        self._sums = [max(0.0, total + self._limited(step)) for total, step in zip(self._sums, steps, strict=True)]
 
     def _learn_bursts(self, record: MeanRecord, elapsed_s: float) -> None:
         expected = self._expectation()
@@ -314,7 +333,7 @@ class DepartureDetector:
         departure.is_scheduled = self._is_scheduled(departure)
         while self._pending:
             self._note_departed(departure, self._pending.popleft(), is_evident=True)
-        self._sums = [0.0] * len(FACTORS)
+        self._sums = [0.0] * SUMS
         self._learned.clear()
 
     def _ratio(self, level: float, *, is_rise: bool) -> float:
@@ -345,8 +364,12 @@ class DepartureDetector:
     def _evidence_of_return(self, departure: Departure, record: MeanRecord, expected: Expectation) -> float:
         """Compare the best explanations with and without the fault. Near a scheduled jump, both may fit."""
         normal = min(max(record.mean, expected.low), expected.high)
-        if departure.is_rise:
-            least = max(expected.low, self._margin(expected.low, expected))
+        least = max(expected.low, self._margin(expected.low, expected))
+        event = self.noise.unit / record.readings
+        if departure.is_rise and expected.high < RARE * event:
+            # A level that is fitted to each record would count every ordinary failure as proof of the fault.
+            faulty = max(RISE * least, min(departure.mean, event) / 2)
+        elif departure.is_rise:
             faulty = max(record.mean, max(RISE, departure.ratio / 2) * least)
         else:
             faulty = min(record.mean, min(1.2 * FALL, max(2 * departure.ratio, STANDSTILL)) * expected.high)

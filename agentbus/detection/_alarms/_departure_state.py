@@ -23,6 +23,7 @@ class Departure:
 
     Attributes:
         level, ratio: The recent mean, and its ratio to the nearest normal mean.
+        mean: The mean of all records, up to the last one that left no doubt.
         follows_days: Without an earlier week, whether the stream was like its earlier days when it departed.
         severity: The ratio minus 1, or 1 minus its inverse. It changes only in large steps.
         is_scheduled: Whether earlier days had the same departure.
@@ -36,6 +37,7 @@ class Departure:
     level: float
     ratio: float
     follows_days: bool
+    mean: float = 0.0
     severity: float = 0.0
     is_scheduled: bool = False
     is_confirmed: bool = True
@@ -58,6 +60,7 @@ class Departure:
 
     def start(self, ratio: float) -> None:
         self.ratio = ratio
+        self.mean = self.level
         self._rate()
 
     def add(self, record: MeanRecord, ratio: float, expected: float) -> None:
@@ -69,6 +72,7 @@ class Departure:
         self._ratios.append(ratio)
         if self.doubt or len(self._levels) < BLOCK:
             return
+        self.mean = self.total / self.records
         levels, ratios = list(self._levels), list(self._ratios)
         self.level = fmean(levels[-BLOCK:])
         self.ratio = fmean(ratios[-BLOCK:])

@@ -17,6 +17,8 @@ RECENT, LONG = 32, 1000
 MAX_READINGS = 30
 """The mean of more readings is not more precise, because the level itself fluctuates."""
 LEAST_DISPERSION = 0.002
+MAX_SKEW = 0.4
+"""The greatest distance that is assumed between the logarithm of the mean and the mean of the logarithms."""
 TINY = 1e-100
 """Smaller levels count as this level, so that their ratios and squares exist."""
 
@@ -74,3 +76,9 @@ class NoiseModel:
         # This is the integral of (mean - m) / (unit * m + dispersion * m * m) from `other` to `level`.
         by_mean = (log1p(unit / (dispersion * other)) - log1p(unit / (dispersion * level))) / unit
         return record.mean * by_mean - (log(unit + dispersion * level) - log(unit + dispersion * other)) / dispersion
+
+    def log_evidence(self, record: MeanRecord, level: float, other: float) -> float:
+        """Return the same as `evidence`, if the record has a log-normal distribution."""
+        variance = log1p(self.dispersion / min(record.readings, MAX_READINGS))
+        mean, level, other = (log(max(each, TINY)) for each in (record.mean, level, other))
+        return (mean + min(variance / 2, MAX_SKEW) - (level + other) / 2) * (level - other) / variance

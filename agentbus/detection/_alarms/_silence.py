@@ -33,6 +33,7 @@ class SilenceDetector:
     Attributes:
         interval_s: The usual time between two arrivals.
         pause_s: The time since the last arrival.
+        missed: The number of readings that the pause normally has.
         longest_gap: The greatest number of readings that a normal pause has missed recently.
     """
 
@@ -41,12 +42,12 @@ class SilenceDetector:
         self._silent_s = silent_s
         self.interval_s = 0.0
         self.pause_s = 0.0
+        self.missed = 0.0
         self.longest_gap = 0.0
         self._pauses_s: deque[float] = deque(maxlen=PAUSES)
         self._has_readings = False
         self._polled_at: float | None = None
         self._due_s = 0.0  # the part of the pause that normally has readings
-        self._missed = 0.0  # the number of readings that the pause normally has
         self._readings = 0.0  # This and the next field are decaying sums, whose ratio is the recent rate.
         self._span_s = 0.0
         self._is_silent = False
@@ -68,7 +69,7 @@ class SilenceDetector:
         if self._silent_s is not None:
             return self.pause_s > self._silent_s
         recent_per_s = self._readings / self._span_s if self._span_s else 0.0
-        self._missed += elapsed_s * (recent_per_s if normal_per_s is None else normal_per_s)
+        self.missed += elapsed_s * (recent_per_s if normal_per_s is None else normal_per_s)
         self._due_s += 0.0 if normal_per_s == 0 else elapsed_s
         if is_new and self._has_readings and self.pause_s < self._plausible_pause_s():
             return False
@@ -77,8 +78,12 @@ class SilenceDetector:
             limit_s = max(FIRST_SILENCE_S if is_young else self._window_s, SILENT_INTERVALS * self.interval_s)
             self._is_silent |= self._due_s > limit_s
         else:
-            self._is_silent |= self._missed > self._limit and self._due_s > max(self._window_s, LEAST_SILENCE_S)
+            self._is_silent |= self.missed > self._limit and self._due_s > max(self._window_s, LEAST_SILENCE_S)
         return self._is_silent
+
+    def continue_pause(self, missed: float) -> None:
+        """Count most of a predecessor's last pause, so that a restart does not delay the alarm much."""
+        self.missed = max(self.missed, min(missed, 0.75 * MISSED_READINGS))
 
     @property
     def _limit(self) -> float:
@@ -105,11 +110,11 @@ class SilenceDetector:
             self._span_s += self.pause_s - self._span_s / MEMORY
         self.longest_gap *= 0.5 ** (self.pause_s / FORGET_S)
         if self._has_readings and (not self._is_silent or now - self.pause_s - self._silent_at < BURSTS_S):
-            self.longest_gap = max(self.longest_gap, min(self._missed, 4 * self._limit))
+            self.longest_gap = max(self.longest_gap, min(self.missed, 4 * self._limit))
         if self._is_silent:
             self._silent_at = now
         self._has_readings = True
         self._is_silent = False
         self.pause_s = 0.0
         self._due_s = 0.0
-        self._missed = 0.0
+        self.missed = 0.0

@@ -119,9 +119,11 @@ class SlotHistory:
         if not known:
             return None
         columns = [[each for each in column if each] for column in zip(*weeks, strict=True)]
-        bounds = [each for column in columns for each in (column if len(column) < len(WEEKS) else [sorted(column)[1]])]
-        if known == 1:  # The only week may have had a fault that was not found.
-            bounds += [sorted(column)[len(column) // 2] for column in self._day_columns(reach) if column]
+        bounds = list[SlotMean]()
+        for column, days in zip(columns, self._day_columns(reach), strict=True):
+            # A week may have had a spike, or a fault that was not found. The recent days stand in for a missing week.
+            votes = column + [sorted(days)[len(days) // 2]] if days and (known == 1 or len(column) == 2) else column
+            bounds += [sorted(votes)[1]] if len(votes) == len(WEEKS) else votes
         return _expectation(bounds, columns, noise)
 
     def daily(self, interval_s: float, noise: NoiseModel, *, most_days: bool) -> Expectation | None:
@@ -186,10 +188,11 @@ class SlotHistory:
         ]
 
     def _departed(self, age: int, reach: int, weeks: list[list[SlotMean | None]]) -> list[SlotMean | None]:
-        """A departure in the first week may be a busy Saturday. It counts as normal if a later week agrees with it."""
+        """A departure in the first weeks may be a busy Saturday. It counts as normal if another week agrees with it."""
         level, readings = abs(self.series.departures[-1 - age]), max(1.0, self.series.counts[-1 - age])
-        later = [each.mean for week in weeks if (each := week[reach])] or [abs(self.series.departures[-1 - WEEK])]
-        agrees = age > WEEK and all(each / 2 <= level <= 2 * each for each in later)
+        departed = abs(self.series.departures[-1 - (WEEK if age > WEEK else 2 * WEEK)])
+        others = [each.mean for week in weeks if (each := week[reach])] or [departed]
+        agrees = all(each / 2 <= level <= 2 * each for each in others)
         return [SlotMean(level, readings) if agrees and not offset else None for offset in range(-reach, reach + 1)]
 
     def _day_columns(self, reach: int) -> list[list[SlotMean]]:

@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError
 from . import _daily_profile, _level_archive
 from ._bursts import BurstModel
 from ._codec import Incident, decode_incident, encode_incident
-from ._departure import LearnedMeans, NormalLevel
+from ._departure import SUMS, LearnedMeans, NormalLevel
 from ._model import IncidentRecord
 from ._noise import NoiseModel
 from ._slot_history import SlotSeries, unknown_series
@@ -32,7 +32,7 @@ _SERIES = [
 ]
 _FIRST_FORMAT_BYTES = _HEAD.size + sum(each.size for each in _SERIES)
 _SLOT_SERIES = struct.Struct(f"<{_level_archive.SLOTS}H")
-_SCALARS = struct.Struct("<ddQddI" + "dddd" + 2 * "ddQ" + "dd")
+_SCALARS = struct.Struct("<ddQddI" + "dddd" + 2 * "ddQ" + SUMS * "d" + "ddd")
 _SECOND_FORMAT_BYTES = _FIRST_FORMAT_BYTES + len(SlotSeries._fields) * _SLOT_SERIES.size + _SCALARS.size
 _CHECKSUM_BYTES = 4
 _STEPS = 64
@@ -49,7 +49,7 @@ class StreamProfile(NamedTuple):
         half_hour, means, variances: The last slot and the contents of the two instances of `DailyProfile`.
         most_repeats, rests_at_zero: The repetitions that do not mean that the stream is stuck.
         learned: The normal means. Format 1 has only their history.
-        regularity, longest_gap: How the readings arrive, as `RecordBatcher` and `SilenceDetector` define it.
+        regularity, longest_gap, missed: How the readings arrive, as `RecordBatcher` and `SilenceDetector` define it.
         incident: The open incident of the metric, so that it survives a restart of all nodes.
     """
 
@@ -64,6 +64,7 @@ class StreamProfile(NamedTuple):
     learned: LearnedMeans | None = None
     regularity: float = 1.0
     longest_gap: float = 0.0
+    missed: float = 0.0
     incident: IncidentRecord | None = None
 
 
@@ -73,9 +74,9 @@ def encode_profile(profile: StreamProfile, owner: bytes) -> bytes:
     head = _HEAD.pack(FORMAT, profile.slot, profile.half_hour, repeats, profile.rests_at_zero)
     series = ([*profile.lows, *profile.highs], profile.means, profile.variances)
     first_part = head + b"".join(map(_pack, _SERIES, series, strict=False))
-    slots, normal, noise, bursts = profile.learned or _untrained(unknown_series())
+    slots, normal, noise, bursts, sums = profile.learned or _untrained(unknown_series())
     learned = [number for each in (normal, noise, *bursts) for number in astuple(each)]
-    scalars = _SCALARS.pack(*learned, profile.regularity, profile.longest_gap)
+    scalars = _SCALARS.pack(*learned, *sums, profile.regularity, profile.longest_gap, profile.missed)
     second_part = b"".join(_SLOT_SERIES.pack(*map(_compress, each)) for each in slots) + scalars
     return with_checksum(first_part + second_part + _encode_incident(profile.incident), owner)
 
@@ -104,16 +105,18 @@ def decode_profile(data: bytes, owner: bytes) -> StreamProfile | None:
 def _with_second_part(profile: StreamProfile, body: bytes) -> StreamProfile | None:
     *starts, end = range(_FIRST_FORMAT_BYTES, _SECOND_FORMAT_BYTES, _SLOT_SERIES.size)
     slots = SlotSeries(*(array("d", map(_expand, _SLOT_SERIES.unpack_from(body, start))) for start in starts))
-    *scalars, regularity, longest_gap = _SCALARS.unpack_from(body, end)
+    *scalars, regularity, longest_gap, missed = _SCALARS.unpack_from(body, end)
     bursts = BurstModel(*scalars[10:12]), BurstModel(*scalars[13:15])
-    learned = LearnedMeans(slots, NormalLevel(*scalars[:6]), NoiseModel(*scalars[6:10]), bursts)
-    if not all(map(isfinite, scalars)) or learned.noise.unit <= 0:
+    learned = LearnedMeans(slots, NormalLevel(*scalars[:6]), NoiseModel(*scalars[6:10]), bursts, scalars[16:])
+    if not all(map(isfinite, [*scalars, missed])) or learned.noise.unit <= 0:
         return None
     try:
         incident = decode_incident(Incident.FromString(body[_SECOND_FORMAT_BYTES:]))
     except DecodeError:
         return None
-    return profile._replace(learned=learned, regularity=regularity, longest_gap=longest_gap, incident=incident)
+    return profile._replace(
+        learned=learned, regularity=regularity, longest_gap=longest_gap, missed=missed, incident=incident
+    )
 
 
 def _with_derived_means(profile: StreamProfile) -> StreamProfile:

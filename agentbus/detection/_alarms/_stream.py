@@ -95,6 +95,7 @@ class WatchedStream:
             learned=self._departures.learned(),
             regularity=self._batcher.regularity,
             longest_gap=self._silence.longest_gap,
+            missed=self._silence.missed,
             incident=self.incident,
         )
 
@@ -115,6 +116,7 @@ class WatchedStream:
             self._departures = DepartureDetector(int(clock_s // SLOT_S))
             self._departures.restore(profile.slot, profile.learned)
             self._timestamp_s = clock_s - self._silence.pause_s
+            self._silence.continue_pause(profile.missed)
         self._inherit_arrivals(profile)
 
     def note_fleet(self, nodes: int, incident: IncidentRecord | None, clock_s: float) -> None:
@@ -311,6 +313,8 @@ class WatchedStream:
 
     def _reading(self, kind: str) -> Reading | None:
         has_had_alarm = self._state.kind in KINDS or (self._is_cleared and not self._is_undecided)
+        if kind == SILENT and isnan(self._value) and (mean := self._departures.normal.mean):
+            return self._departures.reading(mean)  # Only the silence of a failed node has no value.
         if isnan(self._value) or (kind not in KINDS and not has_had_alarm):
             return None
         if kind == ANOMALY:
