@@ -11,7 +11,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.handler_alarms", description=__doc__)
     parts = parser.add_subparsers(dest="part", required=True)
     false = parts.add_parser("healthy", help="count the false incidents", description=healthy.__doc__)
-    false.add_argument("--weeks", type=int, default=4)
+    false.add_argument("--weeks", type=int, default=3)
     false.add_argument("--seed", type=int, default=1)
     false.add_argument("--only", nargs="+", choices=healthy.HANDLERS, default=[*healthy.HANDLERS], metavar="HANDLER")
     cost = parts.add_parser("overhead", help="compare the rates of requests", description=overhead.__doc__)

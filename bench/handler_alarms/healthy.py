@@ -20,7 +20,6 @@ from bench.membership.figure import Line
 
 MONDAY_S = 946_857_600
 DAY_S, HOUR_S = 86_400, 3_600
-LEARNING_WEEKS = 2
 
 type Shape = Callable[[int, float], float]
 """Returns the share of the peak traffic for a day and an hour."""
@@ -115,10 +114,7 @@ def run(weeks: int, seed: int, names: list[str]) -> Iterator[Line]:
         found = Counter(f"{metric.rpartition('/')[2]} in week {now // (7 * DAY_S) + 1:.0f}" for now, metric in starts)
         yield Line(title=name, value=len(starts), unit=", ".join(f"{count} {what}" for what, count in found.items()))
     for week in range(weeks):
-        yield Line(title=f"false incidents in week {week + 1}", value=totals[week])
-    if weeks > LEARNING_WEEKS:
-        mean = sum(totals[week] for week in range(LEARNING_WEEKS, weeks)) / (weeks - LEARNING_WEEKS)
-        yield Line(title="false incidents from the third week", value=mean, unit="a week", most=1)
+        yield Line(title=f"false incidents in week {week + 1}", value=totals[week], most=1)
 
 
 def false_starts(name: str, weeks: int, rng: Random) -> Iterator[tuple[float, str]]:
