@@ -4,7 +4,8 @@ A node with a new name replaces the watching node at a random time of each worki
 about 8%, and its schedule by up to ten minutes. In each of the last four weeks, a stream has two outages of one to
 twelve hours, which start at any hour with traffic. A third of them begin with a deployment, and a third have a restart
 in the middle. An outage is reported if an incident starts or grows within an hour, which is twelve periodic readings.
-Any other start outside an outage is false.
+The same hour applies to single requests, because twelve of them cannot tell tripled durations from chance. Any other
+start outside an outage is false.
 
 The program drives the state machines without I/O. It can also measure 0.5.0, whose machines differ slightly.
 """

@@ -35,8 +35,8 @@ TOLERANCE, SCATTERS = 1.25, 4.0
 YEAR_S, FOUR_WEEKS_S = 365 * 86_400, 28 * 86_400
 RECORDS = 5.5
 """The threshold, divided by the greatest evidence of one record."""
-END_SHARE = 0.8
-"""The threshold for the end of a departure, as a share of the threshold for its start."""
+END_SHARE, REQUESTS_END_SHARE = 0.8, 1.2
+"""The threshold for the end of a departure, as a share of the full threshold. Single requests have long lucky runs."""
 WARM_UP = 24
 """The number of records before the first alarm."""
 MAX_PENDING = 600
@@ -187,8 +187,8 @@ class DepartureDetector:
             return
         self._accumulate(record)
         strongest = max(self._sums)
-        if strongest >= (threshold := self._start_threshold):
-            factor = (*FACTORS, RISE)[self._sums.index(strongest)]
+        factor = (*FACTORS, RISE)[self._sums.index(strongest)]
+        if strongest and strongest >= (threshold := self._start_threshold(factor)):
             if may_start or self.knows_week or (factor == STANDSTILL and self.history.knows_two_days):
                 latest = list(self._pending)[-int(RECORDS) :]
                 level = sum(each.mean * each.readings for each in latest) / sum(each.readings for each in latest)
@@ -218,11 +218,13 @@ class DepartureDetector:
     def _threshold(self) -> float:
         return log(YEAR_S / min(max(self.normal.interval_s, 1.0), SLOT_S))
 
-    @property
-    def _start_threshold(self) -> float:
-        """A slow stream would need hours for the full threshold. Noisy averages keep it, as their errors correlate."""
-        is_independent = self.has_outcomes or not self.noise.is_noisy(self.normal.mean)
-        is_scarce = self.normal.interval_s >= NOISY_S and is_independent
+    def _start_threshold(self, factor: float) -> float:
+        """A slow stream would need hours for the full threshold, so it gets a lower one where the noise model holds.
+
+        The errors of noisy averages correlate, and skewed requests have long runs of low values.
+        """
+        is_modelled = factor > 1 if self.has_outcomes else not self.noise.is_noisy(self.normal.mean)
+        is_scarce = self.normal.interval_s >= NOISY_S and is_modelled
         return self._threshold - (log(YEAR_S / FOUR_WEEKS_S) if is_scarce else 0.0)
 
     @property
@@ -345,7 +347,7 @@ class DepartureDetector:
         evidence = self._evidence_of_return(departure, record, expected)
         departure.doubt = max(0.0, departure.doubt + self._limited(evidence))
         departure.is_confirmed |= not departure.doubt
-        if departure.doubt >= END_SHARE * self._threshold:
+        if departure.doubt >= (REQUESTS_END_SHARE if self.has_outcomes else END_SHARE) * self._threshold:
             self.departure = None
             self.has_returned = self._evidence(record, FALL if departure.is_rise else RISE, expected) <= 0
             return
@@ -377,6 +379,8 @@ class DepartureDetector:
         if (record.mean < normal) if departure.is_rise else (record.mean > normal):
             evidence = max(evidence, 0.0)
         still = self._evidence(record, RISE if departure.is_rise else FALL, expected)
+        if departure.is_rise:
+            still = max(still, self._log_evidence(record, expected))
         return min(evidence, -still) if still > 0 else evidence
 
     def _note_departed(self, departure: Departure, record: MeanRecord, *, is_evident: bool) -> None:

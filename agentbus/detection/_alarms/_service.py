@@ -165,7 +165,7 @@ class Alarms(Agent):
         * The level is 1.5 widths outside its usual range, even without a jump. This rule needs 130 readings, and also a
           day of data if the readings are 20 s or more apart.
         * The level falls to a third of the normal level for the time of day, even gradually.
-        * The mean is about half or twice the normal mean for the time of the week, for at least 6 readings. Only this
+        * The mean is about half or twice the normal mean for the time of the week, for at least 5 readings. Only this
           rule applies to the readings of single requests, which are averaged over 5 s.
 
         Args:

@@ -77,7 +77,7 @@ def encode_profile(profile: StreamProfile, owner: bytes) -> bytes:
     slots, normal, noise, bursts, sums = profile.learned or _untrained(unknown_series())
     learned = [number for each in (normal, noise, *bursts) for number in astuple(each)]
     scalars = _SCALARS.pack(*learned, *sums, profile.regularity, profile.longest_gap, profile.missed)
-    second_part = b"".join(_SLOT_SERIES.pack(*map(_compress, each)) for each in slots) + scalars
+    second_part = b"".join(_SLOT_SERIES.pack(*_compress(each)) for each in slots) + scalars
     return with_checksum(first_part + second_part + _encode_incident(profile.incident), owner)
 
 
@@ -142,10 +142,18 @@ def _encode_incident(incident: IncidentRecord | None) -> bytes:
     return message.SerializeToString() if message.nodes else b""
 
 
-def _compress(value: float) -> int:
-    """Return a 16-bit code with a sign and a logarithm, whose error is at most 1%. 0 stands for NaN, and 1 for 0."""
-    if isnan(value) or not value:
-        return int(value == 0)
+def _compress(values: Sequence[float]) -> list[int]:
+    """Return 16-bit codes. This avoids a call for each value, because a profile has thousands and is stored often."""
+    return [
+        0 if isnan(each) else round(_STEPS * log(each)) + 0x4000 if 1e-100 < each < 1e100 else _code(each)
+        for each in values
+    ]
+
+
+def _code(value: float) -> int:
+    """Return a code with a sign and a logarithm, whose error is at most 1%. 0 stands for NaN, and 1 for 0."""
+    if not value:
+        return 1
     return min(max(round(_STEPS * log(abs(value))) + 0x4000, 2), 0x7FFF) | (0x8000 if value < 0 else 0)
 
 
