@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from math import exp, log, sin, sqrt, tau
 from random import Random
 
-
 HOUR_S, DAY_S = 3600, 86_400
 
 

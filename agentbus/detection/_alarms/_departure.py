@@ -3,7 +3,8 @@
 The normal mean comes from the stored profile, so a new process is judged by what its predecessors have learned. Each
 record adds its evidence to one cumulative sum for each of four possible faults (CUSUM: E. S. Page, Biometrika 41,
 1954). The threshold grows with the logarithm of the rate of records, so all rates have about the same chance of a false
-alarm in a year, or in four weeks if records are scarce. The evidence of one record is limited, so that neither a spike nor a heavy tail is enough.
+alarm in a year, or in four weeks if records are scarce. The evidence of one record is limited, so that neither a
+spike nor a heavy tail is enough.
 
 A record is learned only when the sums no longer suspect it. A departure ends when a further sum shows that the stream
 is back. A night without traffic gives no evidence, and therefore ends nothing.

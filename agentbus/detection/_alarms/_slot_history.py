@@ -122,7 +122,7 @@ class SlotHistory:
         bounds = list[SlotMean]()
         for column, days in zip(columns, self._day_columns(reach), strict=True):
             # A week may have had a spike, or a fault that was not found. The recent days stand in for a missing week.
-            votes = column + [sorted(days)[len(days) // 2]] if days and (known == 1 or len(column) == 2) else column
+            votes = [*column, sorted(days)[len(days) // 2]] if days and (known == 1 or len(column) == 2) else column
             bounds += [sorted(votes)[1]] if len(votes) == len(WEEKS) else votes
         return _expectation(bounds, columns, noise)
 
