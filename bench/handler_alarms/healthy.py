@@ -6,8 +6,8 @@ day's traffic differs by about 10%, and each release's durations by about 10%. D
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from itertools import count, islice
 from math import cos, exp, pi, sqrt
 from random import Random
 from typing import NamedTuple
@@ -107,21 +107,19 @@ class WatchingProcess:
 
 
 def run(weeks: int, seed: int, names: list[str]) -> Iterator[Line]:
-    totals = Counter[int]()
-    for name in names:
-        starts = list(false_starts(name, weeks, Random(f"{name} {seed}")))
-        totals.update(int(now // (7 * DAY_S)) for now, _ in starts)
-        found = Counter(f"{metric.rpartition('/')[2]} in week {now // (7 * DAY_S) + 1:.0f}" for now, metric in starts)
-        yield Line(title=name, value=len(starts), unit=", ".join(f"{count} {what}" for what, count in found.items()))
-    for week in range(weeks):
-        yield Line(title=f"false incidents in week {week + 1}", value=totals[week], most=1)
+    """Yield the result of each week as soon as all handlers have finished it."""
+    handlers = [false_starts(name, Random(f"{name} {seed}")) for name in names]
+    for week in range(1, weeks + 1):
+        starts = [start for days in handlers for day in islice(days, 7) for start in day]
+        yield Line(title=f"false incidents in week {week}", value=len(starts), unit=", ".join(starts), most=1)
 
 
-def false_starts(name: str, weeks: int, rng: Random) -> Iterator[tuple[float, str]]:
-    """Yield the time and the metric of each new alarm."""
+def false_starts(name: str, rng: Random) -> Iterator[list[str]]:
+    """Yield the new alarms of each day."""
     handler, process, alarms = HANDLERS[name], WatchingProcess(None), set[str]()
     speed = 1.0
-    for day in range(7 * weeks):
+    for day in count():
+        starts: list[str] = []
         scale, delay_h = rng.lognormvariate(0, 0.1), rng.uniform(-1, 1) / 6
         deployment_s = day * DAY_S + rng.randrange(8 * HOUR_S, 18 * HOUR_S, int(INTERVAL_S))
         for now in range(day * DAY_S, (day + 1) * DAY_S, int(INTERVAL_S)):
@@ -129,7 +127,8 @@ def false_starts(name: str, weeks: int, rng: Random) -> Iterator[tuple[float, st
                 process, speed = WatchingProcess(process), rng.lognormvariate(0, 0.1)
             load = scale * handler.shape(day, now % DAY_S / HOUR_S - delay_h)
             earlier, alarms = alarms, process.observe({name: _work(handler, load, speed, now, rng)}, now)
-            yield from ((now, metric) for metric in alarms - earlier)
+            starts += (f"{metric} on day {day + 1} at {now % DAY_S / HOUR_S:.1f} h" for metric in alarms - earlier)
+        yield starts
 
 
 def _work(handler: HealthyHandler, load: float, speed: float, now: int, rng: Random) -> HandlerWork:
@@ -149,8 +148,8 @@ def _work(handler: HealthyHandler, load: float, speed: float, now: int, rng: Ran
 def _poisson(mean: float, rng: Random) -> int:
     if mean > 30:
         return max(0, round(rng.gauss(mean, sqrt(mean))))
-    count, product, limit = 0, rng.random(), exp(-mean)
+    events, product, limit = 0, rng.random(), exp(-mean)
     while product > limit:
-        count += 1
+        events += 1
         product *= rng.random()
-    return count
+    return events
