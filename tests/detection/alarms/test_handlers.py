@@ -226,7 +226,7 @@ def test_handlers_that_hang_page():
 @pytest.mark.slow
 def test_the_rate_is_that_of_all_copies():
     async def run(sim):
-        async with Site(sim, 1) as site:
+        async with Site(sim, 0.5) as site:
             await site.host("a", Shop(Health()))
             assert await site.after(WARM_S) == []
             alarms = Alarms(handlers=True)  # The copies on this node take five sixths of the requests.
@@ -267,8 +267,10 @@ def test_a_failover_is_no_incident():
     async def run(sim):
         async with Site(sim, 1e6) as site:
             await site.host("a", Till())
-            await site.host("b", Till())
+            standby = await site.host("b", Till())
             assert await site.after(WARM_S) == []
+            learned = standby._streams["handlers/till.count/rate"].profile().learned
+            assert learned.normal.mean == pytest.approx(1, rel=0.1)
             await sim.stop("a")
             assert await site.after(60) == []
 
