@@ -123,6 +123,11 @@ class DepartureDetector:
         return self._weekly is not None
 
     @property
+    def looks_normal(self) -> bool:
+        """Whether this process has had a few records, and suspects no fault."""
+        return self.records > RECORDS / 2 and not any(self._sums)
+
+    @property
     def share(self) -> float:
         """The factor by which a count changes if today's nodes share the same work."""
         return self.normal.nodes / self.nodes if self.normal.nodes and self.nodes else 1.0
@@ -322,7 +327,8 @@ class DepartureDetector:
     def _learn_bursts(self, record: MeanRecord, elapsed_s: float) -> None:
         expected = self._expectation()
         is_fault = self.departure is not None and (self.departure.has_lasted or self.records < WARM_UP)
-        for bursts, factor in zip(self._bursts, (FALL, RISE), strict=True):
+        falls = FALL if record.mean else STANDSTILL  # On a noisy stream, a zero is evidence only for a standstill.
+        for bursts, factor in zip(self._bursts, (falls, RISE), strict=True):
             is_unusual = self._evidence(record, factor, expected) > 1
             if not is_unusual and (bursts.length > BURST_RECORDS or is_fault):
                 bursts.length = 0
@@ -331,7 +337,7 @@ class DepartureDetector:
     def _depart(self, level: float, *, is_rise: bool) -> None:
         days, mean = self._most_days, self.normal.mean
         follows_days = days is not None and self.history.knows_two_days and days.low / 2 <= mean <= 2 * days.high
-        self.departure = departure = Departure(is_rise, level, 1.0, follows_days)
+        self.departure = departure = Departure(is_rise, level, 1.0, follows_days, self.has_outcomes)
         departure.start(self._ratio(level, is_rise=is_rise))
         departure.is_scheduled = self._is_scheduled(departure)
         while self._pending:

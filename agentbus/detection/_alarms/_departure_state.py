@@ -23,8 +23,9 @@ class Departure:
 
     Attributes:
         level, ratio: The recent mean, and its ratio to the nearest normal mean.
-        mean: The mean of all records, up to the last one that left no doubt.
         follows_days: Without an earlier week, whether the stream was like its earlier days when it departed.
+        has_outcomes: Whether each reading belongs to a request. A few of them say little about the severity.
+        mean: The mean of all records, up to the last one that left no doubt.
         severity: The ratio minus 1, or 1 minus its inverse. It changes only in large steps.
         is_scheduled: Whether earlier days had the same departure.
         is_confirmed: Whether this process has seen it. Otherwise, it is only known from an incident.
@@ -37,6 +38,7 @@ class Departure:
     level: float
     ratio: float
     follows_days: bool
+    has_outcomes: bool
     mean: float = 0.0
     severity: float = 0.0
     is_scheduled: bool = False
@@ -47,6 +49,7 @@ class Departure:
     total: float = 0.0
     expected: float = 0.0
     _rated_level: float = 0.0  # the level from which the severity was computed
+    _group: list[tuple[MeanRecord, float]] = field(default_factory=list[tuple[MeanRecord, float]])  # with their ratios
     _levels: deque[float] = field(default_factory=lambda: deque[float](maxlen=2 * BLOCK))
     _ratios: deque[float] = field(default_factory=lambda: deque[float](maxlen=2 * BLOCK))
 
@@ -68,11 +71,16 @@ class Departure:
         self.records += 1
         self.total += record.mean
         self.expected += expected
-        self._levels.append(record.mean)
-        self._ratios.append(ratio)
+        if not self.doubt and self.records >= BLOCK:
+            self.mean = self.total / self.records
+        self._group.append((record, ratio))
+        if self.has_outcomes and sum(each.readings for each, _ in self._group) < BLOCK:
+            return
+        self._levels.append(fmean(each.mean for each, _ in self._group))
+        self._ratios.append(fmean(each for _, each in self._group))
+        self._group.clear()
         if self.doubt or len(self._levels) < BLOCK:
             return
-        self.mean = self.total / self.records
         levels, ratios = list(self._levels), list(self._ratios)
         self.level = fmean(levels[-BLOCK:])
         self.ratio = fmean(ratios[-BLOCK:])

@@ -184,6 +184,9 @@ class WatchedStream:
     @property
     def _is_undecided(self) -> bool:
         """Whether the stream does not know yet if an open incident affects it."""
+        is_open = self._is_cleared and self.incident is not None and self.incident.kind == ANOMALY
+        if is_open and self._is_new and not self._departures.looks_normal:
+            return True  # The incident's reading may be too old to show the fault.
         suspected = self._departures.departure, self._inherited
         return any(each is not None and not each.is_confirmed for each in suspected)
 
