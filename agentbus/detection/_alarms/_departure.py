@@ -172,7 +172,8 @@ class DepartureDetector:
             self.departure.is_confirmed = False
             self.departure.is_scheduled = False
             self.departure.doubt = END_SHARE * self._threshold / 2
-            self.departure.age_s = age_s
+            # A weekend without traffic does not bring a fault closer to being normal.
+            self.departure.age_s = min(age_s, self.history.departed_s(age_s)) if self.knows_week else age_s
         return True
 
     def add(self, record: MeanRecord, *, may_start: bool) -> None:

@@ -171,6 +171,10 @@ class SlotHistory:
         )
         return is_weekly or recurs_daily(lambda age: bool(matches(age)))
 
+    def departed_s(self, span_s: float) -> float:
+        """Return for how much of the last `span_s` a departure was evident."""
+        return SLOT_S * sum(not isnan(each) for each in self.series.departures[-1 - ceil(span_s / SLOT_S) :])
+
     def _start_of(self, age: int, departure: float) -> int:
         """Return the age of the first slot of an earlier departure in the same direction."""
         departures = self.series.departures
