@@ -26,11 +26,13 @@ class CountedHandler(NamedTuple):
 
     Attributes:
         is_shared: Whether each call goes to one copy of the agent. Otherwise, each copy gets all calls.
+        trigger: The messages that call it, as ``request/TYPE`` or ``event/TYPE/TOPIC``. It is empty for a timer.
     """
 
     method: str
     counters: Counters
     is_shared: bool
+    trigger: str = ""
 
 
 def runners_of(ctx: Context) -> list[AgentRunner]:
@@ -45,10 +47,15 @@ def application_handlers(runner: AgentRunner) -> Iterator[CountedHandler]:
     for key, worker in runner.workers.items():
         spec = worker.spec
         if not key.startswith(TURNS_OF) and is_application_work(getattr(runner.agent, spec.name), spec.type):
-            yield CountedHandler(spec.name, counters[key], is_singleton or _is_shared(spec))
+            yield CountedHandler(spec.name, counters[key], is_singleton or _is_shared(spec), _trigger(spec))
     for timer in runner.behaviors.every:
         if not is_built_in(runner, timer):
             yield CountedHandler(timer.name, counters.get(timer.name) or Counters(), is_singleton)
+
+
+def _trigger(spec: OnSpec | RpcSpec) -> str:
+    name = spec.type.DESCRIPTOR.full_name
+    return f"request/{name}" if isinstance(spec, RpcSpec) else f"event/{name}/{spec.topic}"
 
 
 def _is_shared(spec: OnSpec | RpcSpec) -> bool:

@@ -94,6 +94,10 @@ class AlarmTable:
             2 * (1 + sum(map(self._has_confirmed, self._live))) >= len(self._live) + len(self._joining_until) + failed
         )
 
+    def knows(self, node: str) -> bool:
+        """Return whether a node has an entry. After a restart of all survivors, a failed node has none."""
+        return node in self._entries
+
     def metrics(self) -> set[str]:
         return {metric for entry in self._entries.values() for metric in entry.metrics}
 
