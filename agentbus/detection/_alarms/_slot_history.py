@@ -243,6 +243,4 @@ def _expectation(bounds: list[SlotMean], columns: list[list[SlotMean]], noise: N
     # An empty slot is noise only if few events were expected in it.
     if not min(bounds).mean and pooled * min(each.readings for each in slots) >= 5 * noise.unit:
         low = 0.0
-    # The pooled mean includes the slots that were outvoted, so it counts only as far as the bounds allow it.
-    highest = max(each.mean + 1.5 * noise.error(pooled, each.readings) for each in bounds)
-    return Expectation(min(low, pooled, highest), max(high, min(pooled, highest)), typical, readings)
+    return Expectation(min(low, pooled), max(high, pooled), typical, readings)

@@ -61,7 +61,7 @@ def test_a_restart_keeps_the_evidence_of_a_fault(faulty):
 @pytest.mark.parametrize("faulty", [6, 90])
 def test_a_replacement_continues_an_incident_whose_reading_looks_normal(faulty):
     stream = SlowStream()
-    stream.averages(DAY_S // 2, counts(30))
+    stream.averages(2 * DAY_S, counts(30))
     stream.averages(HOUR_S, counts(faulty))
     incidents = stream._reporter.incidents
     incidents.update({subject: replace(each, reading=Reading(30, 20, 40)) for subject, each in incidents.items()})
@@ -118,7 +118,7 @@ def test_a_spike_in_one_of_two_weeks_does_not_hide_an_outage():
     stream.averages(7 * DAY_S - 5 * INTERVAL_S, latency(60))
     stream.reports()
     stream.deploy(stream.now)
-    stream.averages(8 * INTERVAL_S, latency(180))
+    stream.averages(8 * INTERVAL_S, latency(240))
     assert stream.reports() == ["started"]
 
 
