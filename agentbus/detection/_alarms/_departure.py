@@ -23,6 +23,7 @@ from ._departure_state import Departure
 from ._level_archive import SLOT_S
 from ._model import Reading
 from ._noise import TINY, NoiseModel
+from ._outliers import INFINITE, without_outliers
 from ._records import NOISY_S, MeanRecord
 from ._schedule import DAYS_IN_A_ROW
 from ._slot_history import Expectation, SlotHistory, SlotSeries
@@ -104,6 +105,7 @@ class DepartureDetector:
         self.records = 0  # of this process
         self._scale = 1.0  # the product of all such factors
         self._sums = [0.0] * SUMS
+        self._alarm_sums = self._sums  # at the start of the latest departure
         self._pending: deque[MeanRecord] = deque()  # the records that are not learned yet
         self._latest: MeanRecord | None = None
         self._learned: deque[MeanRecord] = deque(maxlen=2)
@@ -137,8 +139,15 @@ class DepartureDetector:
         found = self.departure
         return found if found and found.is_confirmed and not found.is_scheduled else None
 
-    def learned(self) -> LearnedMeans:
-        return LearnedMeans(self.history.series, self.normal, self.noise, self._bursts, self._sums)
+    @property
+    def suspicion(self) -> float:
+        """The evidence of a fault that has started no departure yet, in clearly faulty records."""
+        return max(self._sums) * RECORDS / self._threshold
+
+    def learned(self, *, is_reported: bool) -> LearnedMeans:
+        """Return the stored part. Until an alarm `is_reported`, a successor needs the evidence that has raised it."""
+        sums = self._alarm_sums if self.alarm and not is_reported else self._sums
+        return LearnedMeans(self.history.series, self.normal, self.noise, self._bursts, sums)
 
     def restore(self, last_slot: int, stored: LearnedMeans) -> None:
         """Adopt a profile for the time before the first record. A later call must pass a newer save of it."""
@@ -343,6 +352,7 @@ class DepartureDetector:
         departure.is_scheduled = self._is_scheduled(departure)
         while self._pending:
             self._note_departed(departure, self._pending.popleft(), is_evident=True)
+        self._alarm_sums = self._sums
         self._sums = [0.0] * SUMS
         self._learned.clear()
 
@@ -422,6 +432,7 @@ class DepartureDetector:
         self._look_up()
 
     def _warm_up(self) -> None:
+        self._pending = deque(without_outliers(self._pending))
         readings = sum(each.readings for each in self._pending)
         self.normal.mean = sum(each.mean * each.readings for each in self._pending) / readings
         self.normal.readings = readings
@@ -432,7 +443,7 @@ class DepartureDetector:
         normal, previous = self.normal, self._learned[-1] if self._learned else record
         expected = self._expectation()
         # One extreme reading must not move a mean far.
-        usual = max(previous.mean, normal.mean, expected.high)
+        usual = max(previous.mean if previous.mean < INFINITE else 0.0, normal.mean, expected.high)
         limit = 2 * usual + 6 * self.noise.error(usual, record.readings) + 3 * self.noise.unit
         mean = min(record.mean, limit)
         if len(self._learned) == 2:

@@ -26,6 +26,8 @@ STARTUP_SLOTS = 4
 """The slots of the profile that the first hour overlaps."""
 SLACK_S = 0.001
 """A mean duration that has risen by less is no incident, because a busy event loop causes such a rise too."""
+DROPPED_S = 86_400.0
+"""How long after its last call the rate of a request is watched, although no method of the node answers it."""
 
 
 @dataclass(slots=True)
@@ -34,6 +36,7 @@ class HandlerWork:
 
     Attributes:
         calls: The calls that have ended, including the `errors`.
+        role: What the handler answers. It identifies the handler across releases, which may rename the method.
         is_shared: Whether each call goes to one copy. Otherwise, each of the `copies` gets all calls.
         hang: The age and the limit of a call that has run too long, if no call has succeeded since its start.
     """
@@ -41,6 +44,7 @@ class HandlerWork:
     calls: int = 0
     errors: int = 0
     busy_s: float = 0.0
+    role: str = ""
     is_shared: bool = True
     copies: int = 1
     hang: Reading | None = None
@@ -54,6 +58,13 @@ class HandlerStream(WatchedStream):
 
     def note_fleet(self, nodes: int, incident: IncidentRecord | None, clock_s: float) -> None:
         super().note_fleet(0, incident, clock_s)
+
+
+class PresenceStream(HandlerStream):
+    """The stream that is silent if its node fails. It has constant readings only so that its incident is stored."""
+
+    def _reading(self, kind: str) -> None:
+        return None
 
 
 class RateStream(HandlerStream):
@@ -157,17 +168,29 @@ class RisingStream(HandlerStream):
 
 
 class HandlerStreams:
-    """The three streams of one handler."""
+    """The three streams of one handler.
 
-    def __init__(self, window_s: float) -> None:
+    Attributes:
+        dropped_until: If only other nodes have the handler, the time until which its rate is watched.
+    """
+
+    def __init__(self, window_s: float, role: str, dropped_until: float | None = None) -> None:
+        self.role = role
+        self.dropped_until = dropped_until
         self.rate = RateStream(window_s)
         self.errors = RisingStream(window_s, 0.0)
         self.duration = RisingStream(window_s, SLACK_S)
         self._busy_s = 0.0  # of calls that have not ended, such as turns that wait
+        for name, stream in self._by_name().items():
+            stream.profile_name = f"{HANDLERS}/{role}/{name}"
 
     def by_metric(self, handler: str) -> dict[str, WatchedStream]:
-        streams = {"rate": self.rate, "errors": self.errors, "duration_s": self.duration}
-        return {f"{HANDLERS}/{handler}/{name}": stream for name, stream in streams.items()}
+        return {f"{HANDLERS}/{handler}/{name}": stream for name, stream in self._by_name().items()}
+
+    def _by_name(self) -> dict[str, WatchedStream]:
+        if self.dropped_until is not None:
+            return {"rate": self.rate}
+        return {"rate": self.rate, "errors": self.errors, "duration_s": self.duration}
 
     def add(self, work: HandlerWork, clock_s: float, now: float) -> None:
         self.errors.observe_batch(clock_s, work.calls, work.errors, now)
@@ -186,6 +209,7 @@ class HandlerMetrics:
     """The streams of all handlers of one node.
 
     Attributes:
+        agents: The names of the node's agents. The `HandlerWatch` sets it.
         refused: The handlers that are not watched, because the node has too many metrics.
 
     Args:
@@ -200,24 +224,47 @@ class HandlerMetrics:
         self._watch = watch
         self._unwatch = unwatch
         self.handlers: dict[str, HandlerStreams] = {}
+        self.agents: set[str] = set()
         self.refused: set[str] = set()
         self._calls = Counter[str]()  # since the last call of `observe_rates`
-        watch({HANDLERS: HandlerStream(window_s)})
+        self._presence = PresenceStream(window_s)
+        watch({HANDLERS: self._presence})
 
     def add_own(self, work: Mapping[str, HandlerWork], clock_s: float, now: float) -> None:
         """Score the errors and the durations of an interval on this node, and count its calls."""
         self.refused &= work.keys()
-        for handler in self.handlers.keys() - work.keys():
-            for metric in self.handlers.pop(handler).by_metric(handler):
-                self._unwatch(metric)
+        self._presence.observe_batch(clock_s, 1, 1.0, now)
+        roles = {done.role for done in work.values()}
+        for handler, streams in list(self.handlers.items()):
+            if streams.dropped_until is None:
+                is_current = handler in work
+            else:
+                is_current = now < streams.dropped_until and handler not in work and streams.role not in roles
+            if not is_current:
+                for metric in self.handlers.pop(handler).by_metric(handler):
+                    self._unwatch(metric)
         for handler, done in work.items():
-            if streams := self.handlers.get(handler) or self._start(handler):
+            if streams := self.handlers.get(handler) or self._start(handler, done.role):
                 streams.add(done, clock_s, now)
                 self._calls[handler] += done.calls if done.is_shared else round(done.calls / done.copies)
 
-    def add_remote(self, calls: Mapping[str, int]) -> None:
-        """Count the calls of another node."""
-        self._calls.update({handler: count for handler, count in calls.items() if handler in self.handlers})
+    def add_remote(self, calls: Mapping[str, int], now: float) -> None:
+        """Count the calls of another node, which may run another release.
+
+        If this node's copy of an agent lacks a request that is still called, the node watches its rate too. Otherwise,
+        no node would notice that the calls fail as soon as the last old copy has stopped.
+        """
+        by_role = {streams.role: handler for handler, streams in self.handlers.items()}
+        for key, count in calls.items():
+            name, _, role = key.partition(" ")
+            handler = by_role.get(role, name)
+            agent, is_request, _ = role.partition("/request/")
+            if handler not in self.handlers and is_request and agent in self.agents:
+                self._start(handler, role, now + DROPPED_S)
+            if streams := self.handlers.get(handler):
+                self._calls[handler] += count
+                if streams.dropped_until is not None:
+                    streams.dropped_until = now + DROPPED_S
 
     def observe_rates(self, clock_s: float, now: float, *, is_complete: bool = True) -> None:
         """Score the calls of all nodes in the last interval. An incomplete interval is discarded."""
@@ -225,10 +272,10 @@ class HandlerMetrics:
             streams.rate.add(self._calls[handler], clock_s, now)
         self._calls.clear()
 
-    def _start(self, handler: str) -> HandlerStreams | None:
+    def _start(self, handler: str, role: str, dropped_until: float | None = None) -> HandlerStreams | None:
         if handler in self.refused:
             return None
-        streams = HandlerStreams(self._window_s)
+        streams = HandlerStreams(self._window_s, role, dropped_until)
         if not self._watch(streams.by_metric(handler)):
             self.refused.add(handler)
             return None

@@ -7,7 +7,7 @@ scores the sums. A wrong clock only moves a node's calls into a neighboring inte
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
 from math import inf
@@ -38,6 +38,7 @@ class HandlerTotals(NamedTuple):
     errors: int = 0
     busy_s: float = 0.0
     is_shared: bool = True
+    trigger: str = ""
 
 
 class HandlerWatch:
@@ -83,15 +84,19 @@ class HandlerWatch:
         for number, (runner, agent) in enumerate(names.items(), 1):
             earlier = self._totals.get(runner, {})
             self._totals[runner] = _totals_of(runner)
+            triggers = Counter(each.trigger for each in self._totals[runner].values())
             for method, new in self._totals[runner].items():
                 old = earlier.get(method, HandlerTotals())
-                done = work.setdefault(f"{agent}.{method}", HandlerWork(is_shared=new.is_shared, copies=0))
+                handler = f"{agent}.{method}"
+                role = f"{agent}/{new.trigger}" if new.trigger and triggers[new.trigger] == 1 else handler
+                done = work.setdefault(handler, HandlerWork(role=role, is_shared=new.is_shared, copies=0))
                 done.copies += 1
                 done.calls += new.calls - old.calls
                 done.errors += new.errors - old.errors
                 done.busy_s += new.busy_s - old.busy_s
             if number % AGENTS_AT_ONCE == 0:
                 await asyncio.sleep(0)
+        self.metrics.agents = set(names.values())
         by_name = {runner.name: agent for runner, agent in names.items()}
         for run in node_local(ctx, RunningHandlers).latest:
             handler = f"{by_name.get(run.agent)}.{run.behavior}"
@@ -111,7 +116,8 @@ class HandlerWatch:
 
 
 async def _publish_calls(work: Mapping[str, HandlerWork], ctx: Context) -> None:
-    if calls := {handler: done.calls for handler, done in work.items() if done.is_shared and done.calls > 0}:
+    shared = {f"{handler} {done.role}": done.calls for handler, done in work.items() if done.is_shared}
+    if calls := {key: count for key, count in shared.items() if count > 0}:
         with suppress(NotConnected, DeadlineExceeded):
             await ctx.publish(HandlerCalls(node=ctx.node, calls=calls), timeout_s=PUBLISH_S)
 
@@ -119,12 +125,16 @@ async def _publish_calls(work: Mapping[str, HandlerWork], ctx: Context) -> None:
 def _totals_of(runner: AgentRunner) -> dict[str, HandlerTotals]:
     """Return the totals by method. A method with several decorators has counters for each of them."""
     totals: dict[str, HandlerTotals] = {}
-    for method, counters, is_shared in application_handlers(runner):
+    for method, counters, is_shared, trigger in application_handlers(runner):
         others = totals.get(method, HandlerTotals())
         errors = counters.errors + counters.expired
         calls = counters.handled + errors
         totals[method] = HandlerTotals(
-            others.calls + calls, others.errors + errors, others.busy_s + counters.busy_s, is_shared
+            others.calls + calls,
+            others.errors + errors,
+            others.busy_s + counters.busy_s,
+            is_shared,
+            max(others.trigger, trigger),
         )
     return totals
 

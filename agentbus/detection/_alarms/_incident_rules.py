@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from ._machine import AlarmTable
+from ._machine import FORGET_S, AlarmTable
 from ._model import (
     ANOMALY,
     ENDED,
@@ -123,7 +123,11 @@ class IncidentRules:
             return ended
         if not nodes:  # The affected nodes have stopped or restarted, which repairs nothing by itself.
             self._shrunk_at[subject] = shrunk_at
+            is_recent_failure = kind == SILENT and known.reading is None and clock_s - known.started_s < FORGET_S
+            if is_recent_failure and not all(map(self._table.knows, known.nodes)):
+                return None
             return ended if now - shrunk_at >= _patience_s(known, streams) else None
+        rise, fall = (_without_gaps(*sizes, known, streams) for sizes in ((rise, known.rise), (fall, known.fall)))
         affected = tuple(sorted(nodes.union(known.nodes)))
         changed = replace(ended, state=known.state, nodes=affected, watchers=max(len(streams), len(affected)))
         if growth > 0:
@@ -171,10 +175,29 @@ def _has_shrunk(known: IncidentRecord, streams: Mapping[str, StreamState]) -> bo
     return recovered > 0 and remaining <= (max(2, known.watchers / 2) if known.scope == FLEET else 1)
 
 
+def _without_gaps(
+    sizes: tuple[float, ...], reported: tuple[float, ...], known: IncidentRecord, streams: Mapping[str, StreamState]
+) -> tuple[float, ...]:
+    """Keep the reported deviation of each scope that lacks nodes. A node that restarts has not improved."""
+    witnesses = sum(
+        each.kind == known.kind or (node in known.nodes and _has_recovered(known, each))
+        for node, each in streams.items()
+    )
+    ranks = _ranks(sum(each.kind in ("", known.kind) for each in streams.values()))
+    return tuple(
+        new if rank < witnesses else max(new, old) for rank, new, old in zip(ranks, sizes, reported, strict=True)
+    )
+
+
+def _ranks(nodes: int) -> tuple[int, ...]:
+    """Return the rank of the node that completes each scope."""
+    return 0, 1, max(2, nodes // 2)
+
+
 def _by_scope(severities: Mapping[str, float], sign: int) -> list[tuple[float, str]]:
     """Return the deviation in one direction that each scope has reached, and a node with that deviation."""
     ranked = sorted(((max(0.0, sign * severity), node) for node, severity in severities.items()), reverse=True)
-    return [ranked[rank] if rank < len(ranked) else (0.0, "") for rank in (0, 1, max(2, len(ranked) // 2))]
+    return [ranked[rank] if rank < len(ranked) else (0.0, "") for rank in _ranks(len(ranked))]
 
 
 def _worsened_node(known: IncidentRecord, severities: Mapping[str, float]) -> str:

@@ -209,8 +209,8 @@ class Alarms(Agent):
 
     def unwatch(self, metric: str) -> None:
         """Stop watching a metric on this node, so that the end of its stream does not cause an incident."""
-        self._streams.pop(metric, None)
-        self._profiles.unwatch(metric)
+        if stream := self._streams.pop(metric, None):
+            self._profiles.unwatch(stream.profile_name or metric)
 
     def status(self, metric: str) -> AlarmStatus:
         """Return which nodes watch a metric, and which of them have an alarm. Changes arrive within a few seconds."""
@@ -275,7 +275,7 @@ class Alarms(Agent):
     async def count_calls(self, message: HandlerCalls, ctx: Context) -> None:
         """Add another node's calls to the rates of the fleet."""
         if self._handlers is not None and ctx.sender == ctx.me and message.node != ctx.node:
-            self._handlers.metrics.add_remote(message.calls)
+            self._handlers.metrics.add_remote(message.calls, ctx.now())
 
     @on(AlarmGossip, topic="{node}", mailbox=1_024, overflow="drop_oldest")
     async def exchange(self, message: AlarmGossip, ctx: Context) -> None:
@@ -307,7 +307,7 @@ class Alarms(Agent):
             return False
         for metric, stream in streams.items():
             self._streams[metric] = stream
-            self._profiles.watch(metric, stream)
+            self._profiles.watch(stream.profile_name or metric, stream)
         return True
 
     async def _report(self, incident: IncidentRecord, table: AlarmTable, ctx: Context) -> None:

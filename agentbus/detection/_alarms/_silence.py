@@ -46,6 +46,7 @@ class SilenceDetector:
         self.longest_gap = 0.0
         self._pauses_s: deque[float] = deque(maxlen=PAUSES)
         self._has_readings = False
+        self._announced = 0  # the readings of this pause that the program has reported as missing
         self._polled_at: float | None = None
         self._due_s = 0.0  # the part of the pause that normally has readings
         self._readings = 0.0  # This and the next field are decaying sums, whose ratio is the recent rate.
@@ -74,12 +75,18 @@ class SilenceDetector:
         if is_new and self._has_readings and self.pause_s < self._plausible_pause_s():
             return False
         is_young = len(self._pauses_s) <= 2
+        if is_young and not is_new and self._announced > (SILENT_INTERVALS if is_periodic else self._limit):
+            self._is_silent |= self._due_s > max(self._window_s, 0.0 if is_periodic else LEAST_SILENCE_S)
         if is_periodic or (is_young and normal_per_s is None):
             limit_s = max(FIRST_SILENCE_S if is_young else self._window_s, SILENT_INTERVALS * self.interval_s)
             self._is_silent |= self._due_s > limit_s
         else:
             self._is_silent |= self.missed > self._limit and self._due_s > max(self._window_s, LEAST_SILENCE_S)
         return self._is_silent
+
+    def note_missing(self) -> None:
+        """Count a NaN. It shows when readings are due, which a new process would otherwise have to wait for."""
+        self._announced += 1
 
     def continue_pause(self, missed: float) -> None:
         """Count most of a predecessor's last pause, so that a restart does not delay the alarm much."""
@@ -114,6 +121,7 @@ class SilenceDetector:
         if self._is_silent:
             self._silent_at = now
         self._has_readings = True
+        self._announced = 0
         self._is_silent = False
         self.pause_s = 0.0
         self._due_s = 0.0

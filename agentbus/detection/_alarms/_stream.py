@@ -15,6 +15,7 @@ from ._departure import WARM_UP, DepartureDetector
 from ._inherited_alarm import InheritedAlarm
 from ._level_archive import SLOT_S, LevelArchive
 from ._model import ANOMALY, KINDS, LEARNING, SILENT, STUCK, IncidentRecord, Reading, StreamState
+from ._outliers import INFINITE
 from ._records import NOISY_S, MeanRecord, RecordBatcher
 from ._schedule import StreamSchedule
 from ._silence import SilenceDetector
@@ -28,6 +29,8 @@ MIN_CHANGES = 24
 """A stream can be stuck only after its value has changed this often."""
 RELEARN_RECORDS = 100
 """A chosen detector that has learned an inherited fault may flag the normal level for this many records."""
+COLD_RECORDS = 1.5
+"""The evidence that a cold start can cause. It must not add up over the nodes of a deployment."""
 REFRESH_S = 10.0
 """How often the value of an anomaly is renewed. Each new value must spread to all nodes."""
 
@@ -37,6 +40,7 @@ class WatchedStream:
 
     Attributes:
         incident: The metric's open incident. `restore` sets it from a profile, and `note_fleet` renews it.
+        profile_name: The name under which the profile is stored, if that is not the metric.
         has_news: Whether the profile should be saved soon. The `ProfileStore` resets it.
     """
 
@@ -52,6 +56,7 @@ class WatchedStream:
         self._stuck_records = stuck_records
         self._has_detector = detector is not None
         self.incident: IncidentRecord | None = None
+        self.profile_name = ""
         self.has_news = False
         self._batcher = RecordBatcher()
         self._schedule = StreamSchedule()
@@ -66,6 +71,7 @@ class WatchedStream:
         self._began_faulty = False  # whether the tracker has learned its level during a fault
         self._is_periodic = True
         self._is_signed = False
+        self._is_suspect = False  # whether the stored profile has evidence of a fault
         self._nodes = 0
         self._state = StreamState("")  # the result of `poll`
         self._refreshed_at = -inf
@@ -92,7 +98,7 @@ class WatchedStream:
         return self._anomalies.profile()._replace(
             most_repeats=self._most_repeats,
             rests_at_zero=self._extremes.get(0.0, False),
-            learned=self._departures.learned(),
+            learned=self._departures.learned(is_reported=self.incident is not None),
             regularity=self._batcher.regularity,
             longest_gap=self._silence.longest_gap,
             missed=self._silence.missed,
@@ -143,6 +149,7 @@ class WatchedStream:
 
     def observe(self, timestamp_s: float, value: float, now: float) -> None:
         if isnan(value):
+            self._silence.note_missing()
             return
         value = min(max(value, -HUGE), HUGE)
         self._arrivals += 1
@@ -252,9 +259,10 @@ class WatchedStream:
             self._departures = DepartureDetector(self.archive.first_own)  # This also follows a corrected clock.
             self._normal_rate = None
         departures, was_learning = self._departures, self._departures.is_learning
+        earlier_suspicion = departures.suspicion
         departures.nodes = self._nodes
         departures.has_outcomes = not self._batcher.is_regular
-        self._is_signed |= self._schedule.level < -0.05 * departures.normal.mean
+        self._is_signed |= -INFINITE < self._schedule.level < -0.05 * departures.normal.mean
         # Before the week is known, the tracker is better at telling a fault from a cycle, unless it has just started.
         is_replacement = self._is_new and departures.normal.records > departures.records
         may_start = not self._is_periodic or is_changed or is_replacement
@@ -263,6 +271,7 @@ class WatchedStream:
         if self._is_signed:
             departures.discard_means()
         self.has_news |= was_learning and not departures.is_learning
+        self._pass_on_evidence(earlier_suspicion)
         is_fast = departures.normal.interval_s < NOISY_S and not departures.is_learning and not self._is_signed
         self._batcher.is_noisy = is_fast and departures.noise.is_noisy(departures.normal.mean)
         if self._has_detector:
@@ -275,6 +284,13 @@ class WatchedStream:
         else:
             return True
         return False
+
+    def _pass_on_evidence(self, earlier_suspicion: float) -> None:
+        """Save the evidence of a young process, because a bad release may be killed before it has enough of it."""
+        departures = self._departures
+        is_growing = departures.suspicion > max(earlier_suspicion, COLD_RECORDS)
+        self._is_suspect = is_growing or (self._is_suspect and earlier_suspicion > 0)
+        self.has_news |= self._is_suspect and departures.records < WARM_UP
 
     def _follow_inherited(self, record: MeanRecord | None) -> str:
         """Return the kind of the inherited alarm, or an empty string."""
