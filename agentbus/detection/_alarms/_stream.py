@@ -257,7 +257,8 @@ class WatchedStream:
         self._is_signed |= self._schedule.level < -0.05 * departures.normal.mean
         # Before the week is known, the tracker is better at telling a fault from a cycle, unless it has just started.
         is_replacement = self._is_new and departures.normal.records > departures.records
-        may_start = not self._is_periodic or is_changed or is_replacement
+        is_reshared = departures.share != 1  # The tracker's changes are then ignored.
+        may_start = not self._is_periodic or is_changed or is_replacement or is_reshared
         # The ratios of a signed quantity mean nothing, so only its arrivals are learned.
         departures.add(record._replace(mean=0.0 if self._is_signed else max(record.mean, 0.0)), may_start=may_start)
         if self._is_signed:
