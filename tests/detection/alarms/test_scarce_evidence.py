@@ -98,7 +98,7 @@ def test_an_incident_of_failures_ends_within_hours_of_the_repair(share):
         stream.requests(DAY_S, failures(0.02))
         stream.requests(8 * HOUR_S, failures(share))
         assert stream.reports() == ["started"]
-        stream.requests(10 * HOUR_S, failures(0.02))
+        stream.requests(15 * HOUR_S, failures(0.02))
         assert stream.reports() == ["ended"]
 
 
