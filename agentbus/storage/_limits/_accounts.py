@@ -33,7 +33,7 @@ class LimitAccounts:
         self._total = PermitUsage(terms.rate, terms.period_s, terms.running)
         self._spacing_s = 0.0 if terms.rate is None else terms.period_s / terms.rate
         self._next_s = -inf  # when the next permit is due at an even pace
-        self._is_backlog = False  # whether the rate has kept work waiting after the last batch
+        self._is_backlog = False  # whether the rate has kept work waiting since the last batch
         self._tenants: dict[str, PermitUsage] = {}
         self._changed: dict[str, None] = {}  # the tenants that `tenant_changes` must check
         self._check_s: dict[str, float] = {}  # when time alone changes a tenant's state
@@ -101,17 +101,16 @@ class LimitAccounts:
     def begin_batch(self, now: float) -> None:
         self._total.expire(now)
         self._next_s = max(self._next_s, now - self._terms.period_s * (CATCH_UP if self._is_backlog else 1.0))
+        self._is_backlog = False
 
     def keep_pace(self) -> None:
         """Note a paced permit."""
         self._next_s += self._spacing_s
 
-    def end_batch(self, now: float) -> None:
-        self._is_backlog = max(self._total.due_s(), self._next_s, self._closed_until_s) > now
-
-    def end_backlog(self) -> None:
-        """Note that no work waits."""
-        self._is_backlog = False
+    def note_waiting(self, now: float, *, has_waiting: bool) -> None:
+        """A backlog lasts until its next batch, because the first due permit would otherwise be granted alone."""
+        is_held_back = max(self._total.due_s(), self._next_s, self._closed_until_s) > now
+        self._is_backlog = has_waiting and (self._is_backlog or is_held_back)
 
     # -- tenants -------------------------------------------------------------------------------------------------------
 

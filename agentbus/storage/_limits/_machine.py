@@ -242,9 +242,7 @@ class KeeperMachine:
                     accounts.keep_pace()
                     self._grant(item, now)
                     left -= 1
-            accounts.end_batch(now)
-        if not self._line.is_ready:
-            accounts.end_backlog()
+        accounts.note_waiting(now, has_waiting=self._line.is_ready)
 
     @property
     def due_s(self) -> float:
