@@ -1,8 +1,9 @@
 """Limits of a whole fleet, compared with the queues of DBOS. Each measurement starts new processes.
 
 A start is the first line of a limited workflow. The worst second is the window of one second with the most starts. The
-used share counts the starts in whole seconds while a backlog waits. If a slot is not free `GIVE_UP_S` after the death
-of its holder, that time is reported.
+used share counts the starts in ten seconds while a backlog waits. The first ten seconds are reported separately,
+because the hosts then still write the records of the backlog, which competes with the limit's own writes. If a slot is
+not free `GIVE_UP_S` after the death of its holder, that time is reported.
 """
 
 from __future__ import annotations
@@ -54,19 +55,22 @@ async def measure_rate(system: System, ground: Ground) -> Measures:
     """Measure the used share, and then pause the hosts at random."""
     rng = random.Random(ground.fresh("seed"))
     async with system(ground, hosts=4, rate=RATE) as fleet:
-        await fleet.submit(Work("call"), 4 * RATE * WINDOW_S)
+        await fleet.submit(Work("call"), 5 * RATE * WINDOW_S)
         await fleet.wait_for("call", RATE)
         from_s = time.monotonic()
-        await asyncio.sleep(WINDOW_S)
-        while time.monotonic() < from_s + 2.5 * WINDOW_S:
+        await asyncio.sleep(2 * WINDOW_S)
+        while time.monotonic() < from_s + 3.5 * WINDOW_S:
             paused = rng.choice(fleet.hosts).pid
             os.kill(paused, SIGSTOP)
             await asyncio.sleep(rng.uniform(0.1, 1.5))
             os.kill(paused, SIGCONT)
             await asyncio.sleep(rng.uniform(0.0, 0.3))
         starts = fleet.starts("call")
-    used = count_between(starts, from_s, from_s + WINDOW_S) / (RATE * WINDOW_S)
-    return {"worst": worst_second(starts), "used": 100 * used}
+
+    def used_share(start_s: float) -> float:
+        return 100 * count_between(starts, start_s, start_s + WINDOW_S) / (RATE * WINDOW_S)
+
+    return {"worst": worst_second(starts), "first": used_share(from_s), "used": used_share(from_s + WINDOW_S)}
 
 
 async def measure_holder(system: System, ground: Ground) -> Measures:
@@ -151,13 +155,15 @@ def figures() -> list[Figure]:
         Figure(
             name="rate",
             title="A limit of 10 starts a second, for four processes",
-            method="The processes run for 10 s. For the next 15 s, one of them at a time is paused for up to 1.5 s.",
+            method="The processes run for 20 s. For the next 15 s, one of them at a time is paused for up to 1.5 s.",
             sides=(Side("agentbus", partial(measure_rate, agentbus)), Side("DBOS", partial(measure_rate, dbos))),
             comparisons=(
                 ours(title="the worst second", measure="worst", unit="starts", bar=RATE),
                 theirs(title="the worst second of DBOS", measure="worst", unit="starts"),
                 ours(title="the used share", measure="used", unit="%", better="more", bar=95),
                 theirs(title="the used share of DBOS", measure="used", unit="%", better="more"),
+                ours(title="the share in the first 10 s", measure="first", unit="%", better="more"),
+                theirs(title="the share of DBOS in the first 10 s", measure="first", unit="%", better="more"),
             ),
         ),
         Figure(
