@@ -30,6 +30,7 @@ from ._version import __version__ as __version__
 
 TYPE_CHECKING = False  # importing `typing` would double the import time of `--help`
 if TYPE_CHECKING:
+    from ._turns._stored_jobs import stored_job
     from .agents._agent import Agent
     from .agents._agent_description import AgentDescription, BehaviorDescription
     from .agents._behavior_specs import Backoff, Endpoint
@@ -61,7 +62,6 @@ if TYPE_CHECKING:
     from .peers import Peer, PeerId, PeerView
     from .runtime._node import Node
     from .runtime._run_entry_point import run
-    from .storage.turns._stored_jobs import stored_job
     from .transports._stream_specs import StreamLimits
 
 __all__ = [
@@ -161,7 +161,7 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
             "agentbus.peers": ("Peer", "PeerId", "PeerView"),
             "agentbus.runtime._node": ("Node",),
             "agentbus.runtime._run_entry_point": ("run",),
-            "agentbus.storage.turns._stored_jobs": ("stored_job",),
+            "agentbus._turns._stored_jobs": ("stored_job",),
             "agentbus.transports._stream_specs": ("StreamLimits",),
         },
     )

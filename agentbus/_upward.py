@@ -37,21 +37,21 @@ _EXPORTS = {
     "agentbus.monitoring._tracing": ("spans",),
     "agentbus.security._environment_identity": ("identity_source",),
     "agentbus.storage._declarations": ("Refusal", "ReleaseRefused"),
-    "agentbus.storage._limits._agent_limits": ("AgentLimits",),
-    "agentbus.storage._limits._declaration": ("FleetLimit",),
+    "agentbus._turns._limits._agent_limits": ("AgentLimits",),
+    "agentbus._turns._limits._declaration": ("FleetLimit",),
     "agentbus.storage.leases._rpc_key_locks": ("RealmLocks",),
     "agentbus.storage.leases._singleton_lease": ("SingletonLease",),
     "agentbus.storage.leases._singleton_schedule": ("SingletonSchedule",),
-    "agentbus.storage.turns._entry_points": ("DurableRpc", "cancel", "follow", "submit", "turn", "turn_state"),
-    "agentbus.storage.turns._handle": ("TurnHandle",),
+    "agentbus._turns._entry_points": ("DurableRpc", "cancel", "follow", "submit", "turn", "turn_state"),
+    "agentbus._turns._handle": ("TurnHandle",),
     "agentbus.storage.turns._model": ("TurnState",),
-    "agentbus.storage.turns._receiving": ("TurnSignals", "open_signals"),
-    "agentbus.storage.turns._resumable_reply": ("read_on",),
-    "agentbus.storage.turns._signal_keeper": ("SignalKeeper", "signal_behavior"),
-    "agentbus.storage.turns._signal_sending": ("send_signal",),
-    "agentbus.storage.turns._stored_turns": ("StoredTurn", "stored_replies"),
-    "agentbus.storage.turns._timeline": ("read_turn_timeline",),
-    "agentbus.storage.turns._turn_runner": ("start_parking",),
+    "agentbus._turns._receiving": ("TurnSignals", "open_signals"),
+    "agentbus._turns._resumable_reply": ("read_on",),
+    "agentbus._turns._signal_keeper": ("SignalKeeper", "signal_behavior"),
+    "agentbus._turns._signal_sending": ("send_signal",),
+    "agentbus._turns._stored_turns": ("StoredTurn", "stored_replies"),
+    "agentbus._turns._timeline": ("read_turn_timeline",),
+    "agentbus._turns._turn_runner": ("start_parking",),
     # Annotations of the decorators. These modules depend on the decorators' own modules.
     "agentbus.agents._bidding_policies": ("Strategy",),
     "agentbus.agents._handler_context": ("Context",),
@@ -68,6 +68,25 @@ if TYPE_CHECKING:
 
     from ._healing_services import healing_services as healing_services
     from ._readers._entities import entity_holds as entity_holds
+    from ._turns._entry_points import DurableRpc as DurableRpc
+    from ._turns._entry_points import cancel as cancel
+    from ._turns._entry_points import follow as follow
+    from ._turns._entry_points import submit as submit
+    from ._turns._entry_points import turn as turn
+    from ._turns._entry_points import turn_state as turn_state
+    from ._turns._handle import TurnHandle as TurnHandle
+    from ._turns._limits._agent_limits import AgentLimits as AgentLimits
+    from ._turns._limits._declaration import FleetLimit as FleetLimit
+    from ._turns._receiving import TurnSignals as TurnSignals
+    from ._turns._receiving import open_signals as open_signals
+    from ._turns._resumable_reply import read_on as read_on
+    from ._turns._signal_keeper import SignalKeeper as SignalKeeper
+    from ._turns._signal_keeper import signal_behavior as signal_behavior
+    from ._turns._signal_sending import send_signal as send_signal
+    from ._turns._stored_turns import StoredTurn as StoredTurn
+    from ._turns._stored_turns import stored_replies as stored_replies
+    from ._turns._timeline import read_turn_timeline as read_turn_timeline
+    from ._turns._turn_runner import start_parking as start_parking
     from .agents._bidding_policies import Strategy as Strategy
     from .agents._handler_context import Context as Context
     from .agents._middleware import Middleware as Middleware
@@ -91,29 +110,10 @@ if TYPE_CHECKING:
     from .security._environment_identity import identity_source as identity_source
     from .storage._declarations import Refusal as Refusal
     from .storage._declarations import ReleaseRefused as ReleaseRefused
-    from .storage._limits._agent_limits import AgentLimits as AgentLimits
-    from .storage._limits._declaration import FleetLimit as FleetLimit
     from .storage.leases._rpc_key_locks import RealmLocks as RealmLocks
     from .storage.leases._singleton_lease import SingletonLease as SingletonLease
     from .storage.leases._singleton_schedule import SingletonSchedule as SingletonSchedule
-    from .storage.turns._entry_points import DurableRpc as DurableRpc
-    from .storage.turns._entry_points import cancel as cancel
-    from .storage.turns._entry_points import follow as follow
-    from .storage.turns._entry_points import submit as submit
-    from .storage.turns._entry_points import turn as turn
-    from .storage.turns._entry_points import turn_state as turn_state
-    from .storage.turns._handle import TurnHandle as TurnHandle
     from .storage.turns._model import TurnState as TurnState
-    from .storage.turns._receiving import TurnSignals as TurnSignals
-    from .storage.turns._receiving import open_signals as open_signals
-    from .storage.turns._resumable_reply import read_on as read_on
-    from .storage.turns._signal_keeper import SignalKeeper as SignalKeeper
-    from .storage.turns._signal_keeper import signal_behavior as signal_behavior
-    from .storage.turns._signal_sending import send_signal as send_signal
-    from .storage.turns._stored_turns import StoredTurn as StoredTurn
-    from .storage.turns._stored_turns import stored_replies as stored_replies
-    from .storage.turns._timeline import read_turn_timeline as read_turn_timeline
-    from .storage.turns._turn_runner import start_parking as start_parking
 else:
     _import = lazy_exports(__name__, _EXPORTS)
 

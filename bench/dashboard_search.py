@@ -25,10 +25,10 @@ import httpx
 
 from agentbus import Agent, Context, Message, Node, on, rpc
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns._journal_writer import key_of
 from agentbus.entities import Entity, EntityContext
 from agentbus.messaging._encoding._idempotency import chosen_request_id
 from agentbus.storage import Bucket, Entry
-from agentbus.storage.turns._journal_writer import key_of
 from agentbus.testing import Cluster
 
 from .dashboard import start

@@ -20,8 +20,8 @@ from contextlib import suppress
 
 from agentbus import Agent, AgentBusError, Context, Message, Node, on, rpc
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns._manual_retry import request_retry
 from agentbus.entities import Entity, EntityContext, read_states
-from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.testing import Simulation
 from agentbus.transports._interface import Inspecting
 

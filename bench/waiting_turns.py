@@ -22,12 +22,12 @@ from pathlib import Path
 from typing import Any
 
 from agentbus import Agent, Context, Message, Node, rpc
+from agentbus._turns._codec import WaitingTurn
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._parked_turns import REDELIVERY_S
 from agentbus.conversations import Ask, Model, Part, tool
 from agentbus.observability._process_usage import process_usage
 from agentbus.security import Identity, KeyPair, approvals
-from agentbus.storage.turns._codec import WaitingTurn
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._parked_turns import REDELIVERY_S
 from agentbus.transports._interface import Redelivering
 from bench._harness.processes import Child, child
 from bench._harness.realm_servers import World

@@ -35,6 +35,7 @@ GROUPS = {
         "_readers",
         "_support",
         "_text",
+        "_turns",
     ),
     "operations": ("security", "cli", "monitoring", "load", "demos", "_inspection", "_web"),
     "language models": ("conversations", "gateways"),
@@ -53,7 +54,7 @@ GROUPS = {
     ),
 }
 
-TESTED_IN = {"tables": "data", "wire": "messaging"}
+TESTED_IN = {"_turns": "storage", "tables": "data", "wire": "messaging"}
 """Maps each package without its own test folder to the package that uses it and whose tests cover it."""
 
 NEED_EXTRAS = (

@@ -24,6 +24,7 @@ asyncio.run(main())
 print(*sys.modules)
 """
 UNUSED = {
+    "agentbus._turns",
     "agentbus.bidding._buyer",
     "agentbus.entities",
     "agentbus.messaging._durable._trimming._trimmer",

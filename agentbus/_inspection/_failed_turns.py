@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from .._support._subjects import Subjects
+from .._turns._codec import FailedTurn
+from .._turns._failed_turns import RECORDS, list_failed
+from .._turns._journal_store import BUCKET
 from ..messaging._sites._site_placement import site_of
 from ..storage._key_value_bucket import attach_bucket
-from ..storage.turns._codec import FailedTurn
-from ..storage.turns._failed_turns import RECORDS, list_failed
-from ..storage.turns._journal_store import BUCKET
 from ._problem_tracking import Problem
 from ._queries import CommandConnection
 

@@ -8,13 +8,13 @@ from google.protobuf.message import Message
 
 from .._readers._homes import Home
 from .._support._storage_defaults import STORAGE_S
+from .._turns._codec import CancelTurn, FailedTurn, TurnCancelled
+from .._turns._handle import named_handle
+from .._turns._summaries import UNFINISHED, TurnSummary
 from ..entities._codec import EntityOpenKey, EntityPartition, EntityWorkSkipped, SkipEntityWork
 from ..entities._model import record_key
 from ..errors import DeadlineExceeded, NoResponders, Refused
 from ..runtime._node import Node
-from ..storage.turns._codec import CancelTurn, FailedTurn, TurnCancelled
-from ..storage.turns._handle import named_handle
-from ..storage.turns._summaries import UNFINISHED, TurnSummary
 from ..transports._current_reads import read_current
 
 

@@ -6,6 +6,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from .._readers._homes import Home
+from .._turns._summaries import TurnSummary
+from .._turns._timeline import TimelineReader
 from ..agents._agent_description import AgentDescription
 from ..entities._model import ONE_KEY, checked_key
 from ..entities._state_reader import BucketScan
@@ -17,8 +19,6 @@ from ..runtime._node import Node
 from ..storage._key_value_bucket import Bucket
 from ..storage._timelines._messages import Pools, pool_of
 from ..storage._timelines._model import Timeline
-from ..storage.turns._summaries import TurnSummary
-from ..storage.turns._timeline import TimelineReader
 from ._entity_home import find_home, keyed_homes
 
 DESCRIBE_S = 5.0

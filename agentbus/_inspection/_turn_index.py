@@ -16,19 +16,12 @@ from math import inf
 from google.protobuf.message import DecodeError
 
 from .._support._subjects import check_name
-from ..entities._follower import last_sequence, read_range
-from ..errors import CheckpointInvalid
-from ..messaging._sites._site_placement import site_of
-from ..runtime._node import Node
-from ..storage._key_value_bucket import Bucket, attach_bucket
-from ..storage._store_access import stream_of
-from ..storage._store_interface import Entry
-from ..storage.turns._codec import TurnReceipt, TurnRecord, decode
-from ..storage.turns._failed_turns import RECORDS, parse_failed, read_failed
-from ..storage.turns._journal_store import BUCKET
-from ..storage.turns._journal_values import FORGOTTEN_S
-from ..storage.turns._journal_writer import key_of
-from ..storage.turns._summaries import (
+from .._turns._codec import TurnReceipt, TurnRecord, decode
+from .._turns._failed_turns import RECORDS, parse_failed, read_failed
+from .._turns._journal_store import BUCKET
+from .._turns._journal_values import FORGOTTEN_S
+from .._turns._journal_writer import key_of
+from .._turns._summaries import (
     Progress,
     TurnSummary,
     claimed_method,
@@ -37,6 +30,13 @@ from ..storage.turns._summaries import (
     summarize_failed,
     summarize_journal,
 )
+from ..entities._follower import last_sequence, read_range
+from ..errors import CheckpointInvalid
+from ..messaging._sites._site_placement import site_of
+from ..runtime._node import Node
+from ..storage._key_value_bucket import Bucket, attach_bucket
+from ..storage._store_access import stream_of
+from ..storage._store_interface import Entry
 from ..transports._current_reads import read_current
 from ..transports._stream_specs import NoStream
 from ..transports.nats._jetstream import STREAM_MISSING, ApiError

@@ -7,6 +7,18 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from .._lowlevel import full_name, port_of
+from .._turns._addresses import TurnAddress, receipts_key, turn_digest, turn_topic
+from .._turns._codec import (
+    TurnAsked,
+    TurnReceipt,
+    decode_joined,
+)
+from .._turns._failed_turns import RECORDS, list_failed
+from .._turns._journal_store import BUCKET
+from .._turns._journal_writer import key_of
+from .._turns._submitted_events import SubmittedEvents
+from .._turns._summaries import UNFINISHED, TurnSummary, summarize, summarize_failed, summarize_submitted
+from .._turns._turn_lookup import find_receipt
 from ..errors import ConfigurationError, SubjectError
 from ..messaging._encoding._idempotency import chosen_request_id
 from ..messaging._sites._site_placement import site_of
@@ -14,18 +26,6 @@ from ..runtime._node import Node
 from ..storage._key_value_bucket import Bucket, attach_bucket
 from ..storage._store_interface import Entry
 from ..storage._timelines._messages import log_name
-from ..storage.turns._addresses import TurnAddress, receipts_key, turn_digest, turn_topic
-from ..storage.turns._codec import (
-    TurnAsked,
-    TurnReceipt,
-    decode_joined,
-)
-from ..storage.turns._failed_turns import RECORDS, list_failed
-from ..storage.turns._journal_store import BUCKET
-from ..storage.turns._journal_writer import key_of
-from ..storage.turns._submitted_events import SubmittedEvents
-from ..storage.turns._summaries import UNFINISHED, TurnSummary, summarize, summarize_failed, summarize_submitted
-from ..storage.turns._turn_lookup import find_receipt
 from ..transports._stream_specs import NoStream
 from ..transports.nats._jetstream import STREAM_MISSING, ApiError
 

@@ -8,10 +8,10 @@ from typing import NamedTuple
 from google.protobuf.message import DecodeError
 
 from .._support._subjects import type_name
+from .._turns._codec import TurnAsked
+from .._turns._signal_codec import TurnSignal
 from ..bidding._codec import CallForProposals
 from ..messaging._encoding._serialization import full_name
-from ..storage.turns._codec import TurnAsked
-from ..storage.turns._signal_codec import TurnSignal
 
 _ASKED, _SIGNAL, _CALL = map(full_name, (TurnAsked, TurnSignal, CallForProposals))
 ENVELOPES = frozenset({_ASKED, _SIGNAL, _CALL})

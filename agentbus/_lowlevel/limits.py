@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from .._turns._limits._declaration import FleetLimit
+from .._turns._limits._permits import Permit
+from .._turns._step_scope import current_scope
 from ..agents._handler_context import Context, host_of
-from ..storage._limits._declaration import FleetLimit
-from ..storage._limits._permits import Permit
-from ..storage.turns._step_scope import current_scope
 
 __all__ = ["FleetLimit", "permit_for"]
 

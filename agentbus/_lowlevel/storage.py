@@ -2,6 +2,16 @@
 
 from __future__ import annotations
 
+from .._turns._awaited_turns import awaiting_turns
+from .._turns._call_equality import call_digest
+from .._turns._journal_store import JournalStore
+from .._turns._machine import HeldSession, ToolCalled
+from .._turns._outage_waits import GIVEN_UP, OutageWait, is_outage
+from .._turns._parked_turns import wake_turn
+from .._turns._replaying_context import TurnContext, positional_pieces, positional_step
+from .._turns._step_scope import step_path
+from .._turns._turn_runner import fail_if_stranded
+from .._turns._waiting import TurnWaiter, is_parking, working
 from ..messaging._durable._durable_streams import DurableStreams
 from ..messaging._durable._trimming._payloads import new_location
 from ..messaging._ports._room_gate import ContentGate, RoomGate
@@ -20,16 +30,6 @@ from ..storage.leases._codec import decode as decode_lease
 from ..storage.leases._holder_liveness import HolderLiveness
 from ..storage.leases._leader_election import LeaderElection, is_renewed, open_election_bucket
 from ..storage.leases._name_lease import NameLease
-from ..storage.turns._awaited_turns import awaiting_turns
-from ..storage.turns._call_equality import call_digest
-from ..storage.turns._journal_store import JournalStore
-from ..storage.turns._machine import HeldSession, ToolCalled
-from ..storage.turns._outage_waits import GIVEN_UP, OutageWait, is_outage
-from ..storage.turns._parked_turns import wake_turn
-from ..storage.turns._replaying_context import TurnContext, positional_pieces, positional_step
-from ..storage.turns._step_scope import step_path
-from ..storage.turns._turn_runner import fail_if_stranded
-from ..storage.turns._waiting import TurnWaiter, is_parking, working
 from ..transports._domains import DomainTransport, uplink_hint
 from ..transports._interface import last_confirmed, makes_streams
 from ..transports._unguessable_ids import unguessable_id

@@ -3,6 +3,8 @@
 # pyright: reportPrivateUsage=false
 from __future__ import annotations
 
+from .._turns._handle import named_handle
+from .._turns._submitting import submit_request
 from ..agents._request_and_gather import Speaker
 from ..errors import Unauthorized
 from ..messaging._encoding._caller_scope import CallerScope
@@ -10,8 +12,6 @@ from ..messaging._encoding._serialization import Cause, MessageId
 from ..messaging._encoding._user_statements import NOT_SIGNED_IN
 from ..storage._timelines._json import timeline_json
 from ..storage._timelines._model import redacted
-from ..storage.turns._handle import named_handle
-from ..storage.turns._submitting import submit_request
 from ..users import User
 from ._speakers import UserSpeaker
 

@@ -15,6 +15,11 @@ from agentbus._inspection._timelines import DESCRIBE_S
 from agentbus._inspection._turns import TurnFinder
 from agentbus._support._subjects import check_name
 from agentbus._text._strings import abbreviated_list
+from agentbus._turns._addresses import TurnAddress
+from agentbus._turns._failed_turns import describe_error
+from agentbus._turns._handle import named_handle
+from agentbus._turns._submitting import submit_request
+from agentbus._turns._summaries import TurnSummary, read_receipt
 from agentbus.agents._agent_description import BehaviorDescription
 from agentbus.agents._behavior_specs import is_cron_request
 from agentbus.errors import DeadlineExceeded, NoResponders, Refused
@@ -22,11 +27,6 @@ from agentbus.messaging._encoding._idempotency import chosen_request_id
 from agentbus.messaging._encoding._serialization import full_name
 from agentbus.runtime._node import Node
 from agentbus.storage.turns import TurnHandle, TurnNotFound
-from agentbus.storage.turns._addresses import TurnAddress
-from agentbus.storage.turns._failed_turns import describe_error
-from agentbus.storage.turns._handle import named_handle
-from agentbus.storage.turns._submitting import submit_request
-from agentbus.storage.turns._summaries import TurnSummary, read_receipt
 
 from . import _output as output
 from ._broker_connection import a_node

@@ -60,7 +60,8 @@ def _is_protected(run: RunningHandler) -> bool:
     """Return whether a run must not be cancelled. A wait for another agent may be a wait for an approval."""
     if run.is_plain_timer or run.kind == "stream" or run.limit_s == inf or (run.kind == "job" and not run.stuck):
         return True
-    return any(not module.startswith(("agentbus.runtime.", "agentbus.storage.")) for module in run.waits_in())
+    local_waits = ("agentbus.runtime.", "agentbus.storage.", "agentbus._turns.")
+    return any(not module.startswith(local_waits) for module in run.waits_in())
 
 
 def _worker_name(runner: AgentRunner, run: RunningHandler) -> str:

@@ -34,12 +34,12 @@ _HANDLER_MODULES = frozenset(
         "agentbus.conversations.tools._outages",
         "agentbus.runtime._work._work_executor",
         "agentbus.agents._handler_context",
-        "agentbus.storage.turns._outage_waits",
-        "agentbus.storage.turns._sleeping",
+        "agentbus._turns._outage_waits",
+        "agentbus._turns._sleeping",
     }
 )
 """The waits of these modules are part of the user's handler."""
-_TURN_MODULE = "agentbus.storage.turns._waiting"
+_TURN_MODULE = "agentbus._turns._waiting"
 
 
 class JumpRule(Enum):

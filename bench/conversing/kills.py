@@ -18,10 +18,10 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from agentbus import Node
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._journal_writer import key_of
 from agentbus.conversations import Ask, Part
 from agentbus.conversations.models._scripted_server import ScriptedServer
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._journal_writer import key_of
 
 from .._harness.broker import nats_server
 from .._harness.processes import Child, child

@@ -22,9 +22,9 @@ from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
 from agentbus import Node
+from agentbus._turns._limits._codec import LimitRecord
+from agentbus._turns._limits._keeper import limit_key
 from agentbus.storage import Bucket
-from agentbus.storage._limits._codec import LimitRecord
-from agentbus.storage._limits._keeper import limit_key
 from agentbus.testing import Cluster
 
 from .._harness.frame import Comparison, Figure, Ground, Measures, Outcome, Side, measure

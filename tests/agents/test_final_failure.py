@@ -6,14 +6,14 @@ import pytest
 
 from agentbus import Agent, HandlerFailed, Message, Refused, every, on, on_final_failure, rpc
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns import _journal_writer
+from agentbus._turns._manual_retry import request_retry
 from agentbus.agents._repetition._model import HOOK_PATH, CallRecord, HookProgress, Resolution
 from agentbus.agents._repetition._work_records import WorkRecords
 from agentbus.entities import Entity, reminder
 from agentbus.errors import DefinitionError, TurnCancelled
 from agentbus.messaging._durable._retry_policy import Attempts
 from agentbus.storage import CheckpointedAgent
-from agentbus.storage.turns import _journal_writer
-from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.testing import Simulation, explore
 
 

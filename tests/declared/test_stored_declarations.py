@@ -9,12 +9,12 @@ from google.protobuf.empty_pb2 import Empty
 
 from agentbus import Agent, AgentBusError, Message, on, rpc
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns._manual_retry import request_retry
 from agentbus.declared._class_parser import number_of
 from agentbus.declared._codec import declaration_of
 from agentbus.declared._sender_view import as_written
 from agentbus.entities import Entity, reminder
 from agentbus.storage import CheckpointedAgent
-from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.testing import Simulation
 
 from .changes import HARMFUL, HARMLESS, declare, released_as
@@ -346,7 +346,7 @@ def test_failed_turn_of_an_earlier_agentbus_is_examined_when_it_is_retried(monke
         node = await sim.node("web")
         await sim.node("old", agents=[reader(change.old, "turn", None)])
         with monkeypatch.context() as earlier:
-            earlier.setattr("agentbus.storage.turns._durable_rpc.declaration_of", lambda _: b"")
+            earlier.setattr("agentbus._turns._durable_rpc.declaration_of", lambda _: b"")
             with pytest.raises(AgentBusError, match="bug"):
                 await node.request(change.sent, Empty, to="reader")
         await sim.stop("old")

@@ -9,12 +9,12 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from agentbus import Agent, Message, Refused, cron, every, on, on_final_failure, rpc
+from agentbus._turns._submitting import submit_request
 from agentbus.entities import Entity
 from agentbus.entities._cron._model import CronRecord, run_id
 from agentbus.errors import DefinitionError
 from agentbus.storage import CheckpointedAgent
 from agentbus.storage.turns import TurnNotFound
-from agentbus.storage.turns._submitting import submit_request
 from agentbus.testing import Simulation, explore
 
 BERLIN = ZoneInfo("Europe/Berlin")

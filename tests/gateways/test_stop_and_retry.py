@@ -8,10 +8,11 @@ import pytest
 
 from agentbus import Agent, Node, rpc
 from agentbus._lowlevel import bus_of
+from agentbus._turns import _durable_rpc, _journal_writer
+from agentbus._turns._journal_store import JournalStore
 from agentbus.conversations import Ask, Part
 from agentbus.gateways._clients_file import add_client
-from agentbus.storage.turns import TurnNotFound, _durable_rpc, _journal_writer
-from agentbus.storage.turns._journal_store import JournalStore
+from agentbus.storage.turns import TurnNotFound
 from bench._harness.waiting import until
 
 from .desk import Clerk, office

@@ -16,6 +16,7 @@ from agentbus import Context, _upward
 PACKAGE = Path(__file__).parents[2] / "agentbus"
 CORE = {
     "_readers",
+    "_turns",
     "agents",
     "bidding",
     "declared",

@@ -15,6 +15,7 @@ from agentbus import Agent, Context, Node, cooperative, on, rpc
 from agentbus._inspection._approvals import ListedCall
 from agentbus._lowlevel import Handling, TaggedSpeaker, record_activity
 from agentbus._lowlevel.frames import UserSpeaker
+from agentbus._turns._journal_store import JournalStore
 from agentbus.conversations import Ask, Model, Part, tool, user_of
 from agentbus.conversations.budgets import Budget, declare
 from agentbus.conversations.tools import CallTool, ToolResult
@@ -36,7 +37,6 @@ from agentbus.security.approvals import (
 )
 from agentbus.security.approvals._codec import KeptCall
 from agentbus.storage import Bucket
-from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.users import User, UserClaim
 
 from .guards import ISSUER, ISSUERS, Clock, pair_of

@@ -35,12 +35,12 @@ from agentbus._inspection._operations import cancel_turn, failed_record
 from agentbus._inspection._timelines import turn_timeline
 from agentbus._inspection._turns import TurnFinder
 from agentbus._text._strings import clip
+from agentbus._turns._failed_turns import dismiss
+from agentbus._turns._manual_retry import request_retry
+from agentbus._turns._summaries import TurnSummary
 from agentbus.agents._repetition._model import Resolution
 from agentbus.errors import AgentBusError, NoResponders, Refused
 from agentbus.runtime._node import Node
-from agentbus.storage.turns._failed_turns import dismiss
-from agentbus.storage.turns._manual_retry import request_retry
-from agentbus.storage.turns._summaries import TurnSummary
 
 from .. import _output as output
 from .._broker_connection import a_node

@@ -11,13 +11,13 @@ from zoneinfo import ZoneInfo
 from google.protobuf.empty_pb2 import Empty
 
 from ..._support._message_limits import STREAMING_CONCURRENCY
+from ..._turns._durable_rpc import DurableRpc
 from ...agents._behavior_collection import MARK, Rpc, add
 from ...agents._behavior_specs import CRON_PACKAGE, LifespanSpec, RpcSpec
 from ...agents._decorator_validation import check_brackets, check_method, check_stuck_after, usage_example
 from ...agents._handler_context import Context
 from ...declared._message_base_class import Message
 from ...errors import ConfigurationError, DefinitionError
-from ...storage.turns._durable_rpc import DurableRpc
 from ...storage.turns._model import not_from_schedule
 from .._model import Schedule
 from .._schedules import cron_schedule, next_occurrence

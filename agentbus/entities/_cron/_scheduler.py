@@ -16,19 +16,19 @@ from math import inf
 from typing import Any, cast
 
 from ..._concurrency._backoff import backoff_s
+from ..._turns._addresses import TurnAddress
+from ..._turns._handle import locate
+from ..._turns._journal_store import JournalStore
+from ..._turns._replaying_context import TurnContext
+from ..._turns._submitting import submit_request
+from ..._turns._waiting import TurnWaiter
 from ...agents._behavior_specs import RpcSpec
 from ...agents._handler_context import Context, bus_of, host_of
 from ...errors import AgentBusError, Conflict, NotConnected, StorageFailed, error_text
 from ...messaging._durable._records._stream import RecordStream
 from ...messaging._encoding._serialization import full_name
 from ...storage._store_access import read_confirmed
-from ...storage.turns._addresses import TurnAddress
-from ...storage.turns._handle import locate
-from ...storage.turns._journal_store import JournalStore
 from ...storage.turns._model import TurnNotFound
-from ...storage.turns._replaying_context import TurnContext
-from ...storage.turns._submitting import submit_request
-from ...storage.turns._waiting import TurnWaiter
 from ...transports._current_reads import read_current
 from .._model import Schedule
 from ._model import CronRecord, run_id

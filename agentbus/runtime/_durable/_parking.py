@@ -1,4 +1,4 @@
-"""The interface between a durable worker and the parked turns that `agentbus.storage.turns` implements."""
+"""The interface between a durable worker and the parked turns that `agentbus._turns` implements."""
 
 from __future__ import annotations
 

@@ -8,6 +8,9 @@ from hashlib import sha256
 from typing import NamedTuple
 
 from ..._support._storage_defaults import default
+from ..._turns._end_notices import END_NOTICES, end_notice_key
+from ..._turns._failed_turns import read_failed
+from ..._turns._journal_writer import key_of
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, Conflict, error_text
 from ...messaging._sites._site_placement import site_of
@@ -15,9 +18,6 @@ from ...storage import Bucket, Delete, Entry
 from ...storage._key_follower import BucketKeyFollower
 from ...storage._key_value_bucket import UnconfirmedBucket
 from ...storage._store_access import get_confirmed
-from ...storage.turns._end_notices import END_NOTICES, end_notice_key
-from ...storage.turns._failed_turns import read_failed
-from ...storage.turns._journal_writer import key_of
 from ...transports._domains import storage_timeout_s
 from ...users import UserClaim
 from ._codec import KeptCall, decode_kept

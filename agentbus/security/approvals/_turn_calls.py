@@ -25,14 +25,14 @@ from itertools import count, islice
 from weakref import WeakValueDictionary
 
 from ..._concurrency._tasks import wait_for_event
+from ..._turns._codec import TurnWoken, WakeTurn
+from ..._turns._end_notices import FAILED, end_notice_key
 from ...agents._handler_context import Context
 from ...approvals import Question, RepetitionRefused, SubmittedCall, TurnCall, UndecidedCall
 from ...errors import AgentBusError, Busy, Conflict, Refused, error_text
 from ...storage import Delete, Entry
 from ...storage._bucket_reserve import using_reserve
 from ...storage._store_access import read_confirmed
-from ...storage.turns._codec import TurnWoken, WakeTurn
-from ...storage.turns._end_notices import FAILED, end_notice_key
 from ._call_store import MARKER_S, KnownCall
 from ._codec import AnswerRequest, KeptCall, decode_kept
 from ._machine import ApprovalsConfig, PendingApprovals

@@ -39,12 +39,18 @@ from typing import TYPE_CHECKING
 from ..._support._lazy import lazy_exports
 from ...errors import TurnCancelled
 from ._model import TurnInterrupted, TurnLost, TurnNotFound, TurnState
-from ._replaying_context import lasting_id, step_in_pieces, sub_turn
 
 if TYPE_CHECKING:
-    from ._handle import TurnHandle
+    from ..._turns._handle import TurnHandle
+    from ..._turns._replaying_context import lasting_id, step_in_pieces, sub_turn
 else:
-    __getattr__ = lazy_exports(__name__, {"agentbus.storage.turns._handle": ("TurnHandle",)})
+    __getattr__ = lazy_exports(
+        __name__,
+        {
+            "agentbus._turns._handle": ("TurnHandle",),
+            "agentbus._turns._replaying_context": ("lasting_id", "step_in_pieces", "sub_turn"),
+        },
+    )
 
 __all__ = [
     "TurnCancelled",

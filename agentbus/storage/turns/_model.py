@@ -1,4 +1,7 @@
-"""The errors and the state of durable turns."""
+"""The errors and the state of durable turns.
+
+Journals store the name of this module with the class of a step's error, so the errors must stay here.
+"""
 
 from dataclasses import dataclass
 from typing import Literal, cast

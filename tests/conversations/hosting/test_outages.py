@@ -59,7 +59,7 @@ def graph(pay, wants_tool):
 @pytest.mark.parametrize("payments_before", [0, 1])
 @pytest.mark.parametrize("has_history", [False, True])
 async def test_turn_continues_without_repeating_its_tool(build, payments_before, has_history, monkeypatch):
-    monkeypatch.setattr("agentbus.storage.turns._waiting_callers.ANSWER_PAUSES_S", ())
+    monkeypatch.setattr("agentbus._turns._waiting_callers.ANSWER_PAUSES_S", ())
     errors = [TimeoutError(), Overloaded()]
     payments = []
     has_started = asyncio.Event()

@@ -20,12 +20,12 @@ from pydantic_ai.messages import ModelResponse, TextPart, ToolCallPart
 from pydantic_ai.models.function import FunctionModel
 
 from agentbus import Agent, Context, rpc
+from agentbus._turns._parked_turns import ParkedTurns
 from agentbus.conversations import Ask, Hosted, Part, langchain_tools, tool
 from agentbus.conversations.sessions import read_session
 from agentbus.entities import Entity
 from agentbus.errors import AgentBusError, Busy
 from agentbus.security.approvals import Approvals, ApprovalsConfig
-from agentbus.storage.turns._parked_turns import ParkedTurns
 from agentbus.testing import Simulation
 from tests.security.approvals.refunds import leave_waiting
 from tests.security.approvals.world import ANNA, waiting

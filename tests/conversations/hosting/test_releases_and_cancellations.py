@@ -13,9 +13,9 @@ from pydantic_ai.messages import ModelResponse, TextPart, ToolCallPart
 from pydantic_ai.models.function import FunctionModel
 
 from agentbus import AgentBusError, Refused
+from agentbus._turns._parked_turns import ParkedTurns
 from agentbus.conversations import Ask, Hosted, Part
 from agentbus.conversations.sessions import read_session
-from agentbus.storage.turns._parked_turns import ParkedTurns
 from tests.security.approvals.refunds import answer, decide_all, leave_waiting, outcome
 from tests.security.approvals.test_parked_turns import simulated
 from tests.security.approvals.world import say, waiting

@@ -13,6 +13,9 @@ from agentbus._inspection import _turn_index
 from agentbus._inspection._dead_letters import payload_values
 from agentbus._inspection._problem_definitions import DEFINITIONS
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns._addresses import TurnAddress
+from agentbus._turns._codec import SUBMITTED_FORMAT, TurnAsked
+from agentbus._turns._journal_writer import key_of
 from agentbus.demos._temporary_realm import secured
 from agentbus.entities._timeline import KeyTimeline
 from agentbus.errors import TurnCancelled
@@ -20,9 +23,6 @@ from agentbus.messaging._durable._dead_letters import DeadLetter, DeadLetters
 from agentbus.monitoring._dashboard import _agent_problems
 from agentbus.security import Identity
 from agentbus.security.realm._permissions import Layout
-from agentbus.storage.turns._addresses import TurnAddress
-from agentbus.storage.turns._codec import SUBMITTED_FORMAT, TurnAsked
-from agentbus.storage.turns._journal_writer import key_of
 from bench._harness.waiting import poll_until, until
 
 from .orders import SECRET, Accounts, Checkout, Mailer, Purchase, confirm_orders, pay, sell

@@ -12,7 +12,7 @@ from itertools import count
 
 from agentbus import AgentBusError, Message
 from agentbus._inspection._turns import TurnFinder
-from agentbus.storage.turns._manual_retry import request_retry
+from agentbus._turns._manual_retry import request_retry
 
 from .kinds import CALLS, MODEL_GAVE_UP, do_nothing
 

@@ -9,10 +9,10 @@ from contextvars import ContextVar
 from copy import deepcopy
 
 from agentbus import AgentBusError, Busy, Refused
+from agentbus._turns._journal_store import JournalStore
 from agentbus.conversations import Ask
 from agentbus.middleware import deadline, retry
 from agentbus.security.approvals import Approvals
-from agentbus.storage.turns._journal_store import JournalStore
 from tests.security.approvals.world import ANNA, say, waiting
 
 from .columns import Column, Outcome

@@ -5,9 +5,9 @@ from functools import partial
 
 from agentbus import Agent, AgentBusError, lowest_bid, rpc
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns._manual_retry import request_retry
 from agentbus.conversations import Ask, Hosted, Part
 from agentbus.conversations.hosting import Adapter
-from agentbus.storage.turns._manual_retry import request_retry
 
 from . import kinds
 from .kinds import Kind, Reply, direct

@@ -9,8 +9,8 @@ import pytest
 
 from agentbus import Agent, Refused, cron, on_final_failure
 from agentbus._support._failure_classification import FATAL
+from agentbus._turns._manual_retry import request_retry
 from agentbus.agents._repetition._model import Resolution
-from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.testing import Simulation
 
 from . import kinds

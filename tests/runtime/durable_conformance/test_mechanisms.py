@@ -7,14 +7,14 @@ import pytest
 
 from agentbus import StreamLimits
 from agentbus._support._http_errors import HttpFailure
+from agentbus._turns._limits._permits import Permit
+from agentbus._turns._wrapped_run import WrappedRun
 from agentbus.entities._changes import Transaction
 from agentbus.entities._model import PARTITIONS
 from agentbus.entities._placement import CopyView
 from agentbus.messaging._durable import _delivery_attempt_store, _retry_policy
 from agentbus.messaging._encoding._idempotency import Attempt
 from agentbus.runtime._lifecycle import _agent_view
-from agentbus.storage._limits._permits import Permit
-from agentbus.storage.turns._wrapped_run import WrappedRun
 from agentbus.testing import Simulation
 
 from . import columns

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 from google.protobuf import descriptor_pool
 
 from agentbus import Agent, Message, on, rpc
+from agentbus._turns import _codec
 from agentbus.entities import Entity
 from agentbus.runtime._durable import _event_fields
 from agentbus.storage import CheckpointedAgent
-from agentbus.storage.turns import _codec
 
 from .changes import NAME
 

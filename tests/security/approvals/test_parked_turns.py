@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 
 from agentbus import AgentBusError, Context, DeadlineExceeded, Node, rpc
+from agentbus._turns import _parked_turns
 from agentbus.conversations import Ask, Model, Part
 from agentbus.conversations.tools._codec import FindTools, FoundTools
 from agentbus.errors import StorageFailed
 from agentbus.messaging._durable import _delivery_attempt_store
 from agentbus.security.approvals import ApprovalOutcome, WaitingReply, WaitingRequest, _pending_call_conversion
 from agentbus.storage import Bucket
-from agentbus.storage.turns import _parked_turns
 from agentbus.testing import Simulation
 from agentbus.transports.memory import MemoryTransport
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest

@@ -8,13 +8,13 @@ import pytest
 
 from agentbus import StreamLimits
 from agentbus._support._storage_defaults import default
+from agentbus._turns import _journal_sweeper
 from agentbus.errors import StorageFull
 from agentbus.messaging._durable import _durable_streams
 from agentbus.messaging._durable._durable_streams import seen_spec
 from agentbus.security.enroller import _replay_record_room, _stream_specs
 from agentbus.security.enroller._replay_record_room import make_room_for_records
 from agentbus.storage import Bucket
-from agentbus.storage.turns import _journal_sweeper
 from bench._harness.waiting import poll_until
 from tests.cli.commands import agentbus
 from tests.entities.test_full_bucket import Shelf, look, overfill

@@ -6,9 +6,9 @@ import time
 import pytest
 
 from agentbus import Agent, Node, cron, on, on_final_failure, on_start
+from agentbus._turns._journal_store import JournalStore
 from agentbus.agents._handler_context import bus_of
 from agentbus.entities._cron._model import CronRecord
-from agentbus.storage.turns._journal_store import JournalStore
 from tests.storage.turns.world import Ask
 
 YEAR_S = 366 * 86400

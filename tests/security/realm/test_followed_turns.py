@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Node, rpc
-from agentbus.storage.turns import _journal_reader
+from agentbus._turns import _journal_reader
 from tests.storage.turns.world import Ask, Part
 
 

@@ -43,7 +43,7 @@ async def test_turn_that_is_requested_during_a_backup_runs_after_the_restore(
     monkeypatch.setattr(_saving, "_save_with_retries", order_and_save)
     finish = BackupWriter.finish
     monkeypatch.setattr(BackupWriter, "finish", lambda writer, ended_s: finish(writer, ended_s + longer_s))
-    monkeypatch.setattr("agentbus.storage.turns._turn_runner.FRESH_S", 0.0)
+    monkeypatch.setattr("agentbus._turns._turn_runner.FRESH_S", 0.0)
     async with Node(old.url, realm=realm, agents=[Shop()]) as node:
         await node.request(Order(name="before"), Order, to="shop")
         await back_up(old.url, realm, file)

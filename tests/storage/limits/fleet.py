@@ -5,8 +5,8 @@ from bisect import bisect_left
 from itertools import pairwise
 
 from agentbus import Agent, Message, on, rpc
+from agentbus._turns._limits._codec import LimitRecord
 from agentbus.storage._key_value_bucket import Bucket
-from agentbus.storage._limits._codec import LimitRecord
 
 
 class Lookup(Message, package="tests.limits"):

@@ -176,6 +176,6 @@ async def main():
         await node.request(StringValue(), StringValue)
 
 asyncio.run(main())
-print([name for name in sys.modules if "storage._limits" in name or "limits_pb2" in name])
+print([name for name in sys.modules if "_turns._limits" in name or "limits_pb2" in name])
 """
     assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout == "[]\n"

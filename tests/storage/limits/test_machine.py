@@ -1,8 +1,8 @@
 """Decisions of the keeper that depend on the exact moment of a fault."""
 
-from agentbus.storage._limits._codec import LimitRecord, LimitReport, PermitRequest
-from agentbus.storage._limits._machine import KeeperMachine
-from agentbus.storage._limits._model import LimitTerms
+from agentbus._turns._limits._codec import LimitRecord, LimitReport, PermitRequest
+from agentbus._turns._limits._machine import KeeperMachine
+from agentbus._turns._limits._model import LimitTerms
 
 
 def granted(machine, now):

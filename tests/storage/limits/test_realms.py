@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Node
+from agentbus._turns._limits._codec import LimitGrants, LimitReport
 from agentbus.errors import StorageFailed
 from agentbus.middleware import limit
 from agentbus.monitoring import Monitor
-from agentbus.storage._limits._codec import LimitGrants, LimitReport
 from agentbus.testing import Simulation, explore
 from bench._harness.nats_server import NatsServer
 from bench._harness.realm_servers import World

@@ -4,8 +4,8 @@ import asyncio
 
 from agentbus import Agent, AgentBusError, Message, cooperative, rpc
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns._manual_retry import request_retry
 from agentbus.entities import Entity
-from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.testing import Simulation
 
 

@@ -1,8 +1,8 @@
 """Stores journals as the releases up to 0.5.0 did for a method with ``durable=lambda request: ...``."""
 
-from agentbus.storage.turns._codec import FORMAT, TurnRecord
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._journal_writer import key_of
+from agentbus._turns._codec import FORMAT, TurnRecord
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._journal_writer import key_of
 
 
 async def store_chosen_journal(node, agent, turn, owner):
@@ -14,4 +14,4 @@ async def store_chosen_journal(node, agent, turn, owner):
 def pretend_migration(monkeypatch):
     """Let the lookups treat each realm as one that an earlier release has used."""
     for module in ("_turn_lookup", "_turn_receipts", "_handle", "_submitting"):
-        monkeypatch.setattr(f"agentbus.storage.turns.{module}.migration_time_s", lambda _: 1.0)
+        monkeypatch.setattr(f"agentbus._turns.{module}.migration_time_s", lambda _: 1.0)

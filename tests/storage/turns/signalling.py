@@ -1,10 +1,10 @@
 """An agent whose turn receives signals, for the tests of signals."""
 
 from agentbus import Agent, Message, SignalTimeout, rpc
+from agentbus._turns._handle import locate
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._signal_sending import list_signals
 from agentbus.messaging._encoding._serialization import full_name
-from agentbus.storage.turns._handle import locate
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._signal_sending import list_signals
 from agentbus.wire.v1.signals_pb2 import TurnSignal
 
 DAY_S = 86400

@@ -10,9 +10,9 @@ import pytest
 from google.protobuf.field_mask_pb2 import FieldMask
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from agentbus._turns._call_equality import call_digest
 from agentbus.agents._repetition._call_arguments import MAX_VALUES, CallArguments, Likeness
 from agentbus.agents._repetition._model import Period
-from agentbus.storage.turns._call_equality import call_digest
 
 MONDAY_S = 1_800_000_000.0
 FRIDAY_S = MONDAY_S + 4 * 86400

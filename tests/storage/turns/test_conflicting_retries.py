@@ -4,7 +4,7 @@ import pytest
 
 from agentbus import Agent, AgentBusError, Refused, rpc
 from agentbus._inspection._turns import TurnFinder
-from agentbus.storage.turns._manual_retry import RECEIPTS_S, _check_safe, request_retry
+from agentbus._turns._manual_retry import RECEIPTS_S, _check_safe, request_retry
 from agentbus.testing import Simulation
 from tests.declared.changes import HARMFUL
 

@@ -7,9 +7,9 @@ import pytest
 
 from agentbus import AgentBusError
 from agentbus._support._variable_block import VariableBlock
+from agentbus._turns import _journal_writer, _turn_facts
+from agentbus._turns._direct_messages import HandlerIds, _numbered
 from agentbus.messaging._encoding._idempotency import Attempt, turn_origin
-from agentbus.storage.turns import _journal_writer, _turn_facts
-from agentbus.storage.turns._direct_messages import HandlerIds, _numbered
 
 from .banking import Bank, Credit, Payout, Stamped, Transfer, by_job, by_request, by_step, credit, has_stopped, run
 

@@ -11,12 +11,12 @@ import pytest
 
 from agentbus import errors
 from agentbus._support._failure_classification import classify
+from agentbus._turns._codec import decode_outcome, encode_outcome
+from agentbus._turns._error_classes import restore_error
+from agentbus._turns._step_outcomes import decode_typed, encode_typed
 from agentbus.errors import HandlerFailed, Refused
 from agentbus.messaging._encoding._serialization import NotStarted, to_failure
 from agentbus.storage.turns import TurnNotFound
-from agentbus.storage.turns._codec import decode_outcome, encode_outcome
-from agentbus.storage.turns._error_classes import restore_error
-from agentbus.storage.turns._step_outcomes import decode_typed, encode_typed
 from tests.support.failure_kinds import http_error
 
 from .banking import Bank, run

@@ -12,13 +12,13 @@ from agentbus._inspection._failed_turns import FailedTurns
 from agentbus._inspection._timelines import turn_timeline
 from agentbus._inspection._turns import TurnFinder
 from agentbus._lowlevel._speakers import UserSpeaker
+from agentbus._turns import _durable_rpc, _failed_turns
+from agentbus._turns._failed_turns import dismiss
+from agentbus._turns._manual_retry import request_retry
 from agentbus.agents._handler_context import bus_of
 from agentbus.cli.commands._durable import _confirmed
 from agentbus.errors import DeadlineExceeded, StorageFailed, Unauthorized
 from agentbus.storage import Bucket
-from agentbus.storage.turns import _durable_rpc, _failed_turns
-from agentbus.storage.turns._failed_turns import dismiss
-from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.testing import Simulation
 from agentbus.users import User
 
@@ -374,7 +374,7 @@ def test_failed_turn_stays_listed_for_months(request_id):
 
 @pytest.mark.slow
 def test_turn_that_fails_in_a_full_bucket_is_listed_when_there_is_room(monkeypatch):
-    monkeypatch.setattr("agentbus.storage.turns._journal_sweeper.ENDED_S", 10.0)
+    monkeypatch.setattr("agentbus._turns._journal_sweeper.ENDED_S", 10.0)
 
     async def main(sim):
         bucket = await Bucket.open(await sim.node("first"), "checkpoints", max_bytes=1 << 20)

@@ -5,8 +5,9 @@ import asyncio
 import pytest
 
 from agentbus import Agent, HandlerFailed, Message, rpc
-from agentbus.storage.turns import TurnInterrupted, _parked_turns
-from agentbus.storage.turns._detached_requests import DetachedRequests
+from agentbus._turns import _parked_turns
+from agentbus._turns._detached_requests import DetachedRequests
+from agentbus.storage.turns import TurnInterrupted
 from tests.entities.journal import simulated
 from tests.rare_moments import HeldCall
 

@@ -6,14 +6,14 @@ from contextlib import suppress
 import pytest
 
 from agentbus import Agent, Node, rpc
+from agentbus._turns import _admission
+from agentbus._turns._codec import HEAD, encode
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._journal_sweeper import JournalSweeper
+from agentbus._turns._journal_writer import key_of
+from agentbus._turns._machine import TurnClaimed, TurnEnded
 from agentbus.errors import Busy, StorageFailed
 from agentbus.storage import Bucket
-from agentbus.storage.turns import _admission
-from agentbus.storage.turns._codec import HEAD, encode
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._journal_sweeper import JournalSweeper
-from agentbus.storage.turns._journal_writer import key_of
-from agentbus.storage.turns._machine import TurnClaimed, TurnEnded
 from agentbus.testing import Simulation
 from bench._harness.broker import nats_server
 from bench._harness.waiting import poll_until

@@ -9,14 +9,14 @@ import pytest
 
 from agentbus import Agent, rpc
 from agentbus._concurrency._tasks import cancel_and_wait
+from agentbus._turns import _admission, _journal_feed
+from agentbus._turns._codec import HEAD, JournalUpdate, encode
+from agentbus._turns._journal_feed import JournalFeeds
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._journal_writer import TurnJournal, key_of
+from agentbus._turns._machine import PartEntry, TurnEnded
 from agentbus.errors import Closed, TurnCancelled
 from agentbus.messaging._durable._realm_event_history import HistoryWriter, follow_history
-from agentbus.storage.turns import _admission, _journal_feed
-from agentbus.storage.turns._codec import HEAD, JournalUpdate, encode
-from agentbus.storage.turns._journal_feed import JournalFeeds
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._journal_writer import TurnJournal, key_of
-from agentbus.storage.turns._machine import PartEntry, TurnEnded
 from agentbus.testing import Simulation
 from agentbus.transports.memory import MemoryTransport
 from tests.entities.journal import simulated

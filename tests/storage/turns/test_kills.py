@@ -8,10 +8,10 @@ from contextlib import suppress
 import pytest
 
 from agentbus import Node
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._machine import PartEntry as Spoken
+from agentbus._turns._machine import TurnClaimed, TurnEnded
 from agentbus.errors import AgentBusError
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._machine import PartEntry as Spoken
-from agentbus.storage.turns._machine import TurnClaimed, TurnEnded
 from agentbus.storage.turns._model import SILENT_S
 from agentbus.testing import Simulation
 

@@ -8,9 +8,9 @@ from contextlib import suppress
 import pytest
 
 from agentbus import Agent, Context, Node, rpc
+from agentbus._turns import _journal_sweeper
 from agentbus.errors import DeadlineExceeded
 from agentbus.storage import Bucket
-from agentbus.storage.turns import _journal_sweeper
 from agentbus.testing import Simulation
 from examples.climate.v1.climate_pb2 import Reading
 

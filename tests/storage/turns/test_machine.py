@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from agentbus.storage.turns._codec import HEAD, decode, encode
-from agentbus.storage.turns._machine import Entry, PartEntry, StepFinished, StepId, StepStarted, TurnClaimed, TurnEnded
-from agentbus.storage.turns._replay_state import ReplayState
+from agentbus._turns._codec import HEAD, decode, encode
+from agentbus._turns._machine import Entry, PartEntry, StepFinished, StepId, StepStarted, TurnClaimed, TurnEnded
+from agentbus._turns._replay_state import ReplayState
 
 Act = tuple[str, str]
 """What a handler does: ``part`` and its text, ``step`` and its name, or ``pieces`` and the name of such a step."""

@@ -7,11 +7,11 @@ import pytest
 
 from agentbus import Agent, AgentBusError, Busy, DeadlineExceeded, HandlerFailed, Message, Refused, on, rpc
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns._manual_retry import request_retry
 from agentbus.conversations import Model, tool
 from agentbus.entities import Entity
 from agentbus.middleware import deadline, dedupe, limit, retry
 from agentbus.security.approvals import Approvals
-from agentbus.storage.turns._manual_retry import request_retry
 from tests.entities.journal import simulated
 from tests.security.approvals.world import ANNA, say, waiting
 

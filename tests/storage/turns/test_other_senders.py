@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from agentbus import DeadlineExceeded, HandlerFailed, Refused
-from agentbus.storage.turns._caller_checks import LARGEST_REQUEST
+from agentbus._turns._caller_checks import LARGEST_REQUEST
 from agentbus.storage.turns._model import TurnInterrupted
 from tests.entities.journal import simulated
 

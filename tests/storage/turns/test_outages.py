@@ -6,8 +6,9 @@ from contextlib import suppress
 import pytest
 
 from agentbus import Agent, AgentBusError, DeadlineExceeded, HandlerFailed, Node, Refused, on, rpc
+from agentbus._turns import _outage_waits
 from agentbus.errors import ConfigurationError
-from agentbus.storage.turns import _outage_waits, step_in_pieces
+from agentbus.storage.turns import step_in_pieces
 from agentbus.testing import Cluster, Simulation
 from tests.support.failure_kinds import http_error
 

@@ -8,12 +8,12 @@ import pytest
 
 from agentbus import Agent, Message, Node, Refused, rpc
 from agentbus._support._line import Rank
+from agentbus._turns._backlog import _service
+from agentbus._turns._journal_store import JournalStore
 from agentbus.agents._handler_context import bus_of
 from agentbus.agents._ranks import rank_of
 from agentbus.errors import DefinitionError
 from agentbus.middleware import limit
-from agentbus.storage.turns._backlog import _service
-from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.testing import Simulation, explore
 from bench._harness.nats_server import NatsServer
 from tests.entities.journal import simulated

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Message, cooperative, rpc
-from agentbus.storage.turns import _recursive_turns
+from agentbus._turns import _recursive_turns
 from bench._harness.realm_servers import World
 from tests.entities.journal import simulated
 

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from agentbus import Agent, NoResponders, Refused
+from agentbus._turns._caller_checks import LARGEST_REQUEST
+from agentbus._turns._codec import JoinTurn, TurnAdmission, TurnJoined, TurnRecord
+from agentbus._turns._journal_store import JournalStore
 from agentbus.errors import TurnCancelled
-from agentbus.storage.turns._caller_checks import LARGEST_REQUEST
-from agentbus.storage.turns._codec import JoinTurn, TurnAdmission, TurnJoined, TurnRecord
-from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.testing import Simulation
 from tests.entities.journal import simulated
 

@@ -7,11 +7,11 @@ import pytest
 from google.protobuf import descriptor_pool
 
 from agentbus import Message, field
+from agentbus._turns import _codec
+from agentbus._turns._codec import StepOutcome, encode_outcome
+from agentbus._turns._step_outcomes import ChangedResultType, decode_typed, encode_typed
 from agentbus.declared._class_parser import number_of
 from agentbus.runtime._durable import _event_fields
-from agentbus.storage.turns import _codec
-from agentbus.storage.turns._codec import StepOutcome, encode_outcome
-from agentbus.storage.turns._step_outcomes import ChangedResultType, decode_typed, encode_typed
 
 SOURCE = (json.loads, ())
 

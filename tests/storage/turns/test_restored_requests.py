@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Context, Message, rpc
-from agentbus.storage.turns._codec import FORMAT, TurnAsked
-from agentbus.storage.turns._journal_store import JournalStore
+from agentbus._turns._codec import FORMAT, TurnAsked
+from agentbus._turns._journal_store import JournalStore
 from agentbus.testing import Simulation
 
 

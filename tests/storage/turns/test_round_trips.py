@@ -5,11 +5,11 @@ import asyncio
 import pytest
 
 from agentbus import Agent, rpc
+from agentbus._turns._codec import WaitingTurn
+from agentbus._turns._journal_writer import TurnJournal
+from agentbus._turns._parked_turns import ParkedTurns, ParkedTurnsByBehavior
 from agentbus.errors import StorageFailed
 from agentbus.storage._store_interface import Entry
-from agentbus.storage.turns._codec import WaitingTurn
-from agentbus.storage.turns._journal_writer import TurnJournal
-from agentbus.storage.turns._parked_turns import ParkedTurns, ParkedTurnsByBehavior
 from agentbus.testing import Simulation
 from agentbus.transports.memory import MemoryTransport
 from tests.entities.journal import simulated

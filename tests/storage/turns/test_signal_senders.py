@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Message, on, rpc
+from agentbus._turns._handle import named_handle
 from agentbus.entities import Entity
 from agentbus.errors import TurnEnded
 from agentbus.storage.turns import TurnNotFound
-from agentbus.storage.turns._handle import named_handle
 from agentbus.testing import Simulation
 from tests.entities.journal import simulated
 

@@ -8,12 +8,12 @@ from types import SimpleNamespace
 import pytest
 
 from agentbus import Agent, Message, StreamLimits
+from agentbus._turns import _signal_keeper
+from agentbus._turns._signal_targets import mailbox_at
 from agentbus.entities import Entity
 from agentbus.errors import ConfigurationError, SchemaMismatch
 from agentbus.messaging._encoding._serialization import full_name
 from agentbus.runtime._durable import _event_fields
-from agentbus.storage.turns import _signal_keeper
-from agentbus.storage.turns._signal_targets import mailbox_at
 from agentbus.testing import Simulation
 from agentbus.wire.v1.signals_pb2 import TurnSignal
 from tests.declared.changes import declare, harmful, harmless, released_as
@@ -267,7 +267,7 @@ async def scenario(sim):
 
 consumers = Simulation().run(scenario)
 assert consumers
-modules = [name for name in sys.modules if name.startswith(("agentbus.storage.", "agentbus.wire."))]
+modules = [name for name in sys.modules if name.startswith(("agentbus._turns.", "agentbus.wire."))]
 print([name for name in (*consumers, *modules) if any(word in name for word in ("signal", "receiving", "stored_jobs"))])
 """
 

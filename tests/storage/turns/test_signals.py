@@ -6,9 +6,9 @@ from contextlib import suppress
 import pytest
 
 from agentbus import Agent, AgentBusError, HandlerFailed, SignalTimeout, on, rpc
+from agentbus._turns._parked_turns import ParkedTurnsByBehavior
 from agentbus.errors import ConfigurationError, DefinitionError, PayloadTooLarge, TurnEnded
 from agentbus.storage.turns import TurnNotFound
-from agentbus.storage.turns._parked_turns import ParkedTurnsByBehavior
 from agentbus.testing import Simulation, explore
 from tests.entities.journal import simulated
 

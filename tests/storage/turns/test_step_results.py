@@ -17,10 +17,10 @@ import pytest
 from google.protobuf.struct_pb2 import ListValue, Value
 from pydantic import BaseModel, ConfigDict, Field, HttpUrl, RootModel, SecretStr, field_validator
 
+from agentbus._turns._codec import encode_outcome
+from agentbus._turns._step_outcomes import ChangedResultType, decode_typed, encode_typed
 from agentbus.errors import AgentBusError
 from agentbus.storage.turns import step_in_pieces
-from agentbus.storage.turns._codec import encode_outcome
-from agentbus.storage.turns._step_outcomes import ChangedResultType, decode_typed, encode_typed
 from agentbus.testing import Simulation
 from tests.entities.journal import simulated
 

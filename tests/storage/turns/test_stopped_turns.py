@@ -7,8 +7,8 @@ import pytest
 
 from agentbus import HandlerFailed
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns._manual_retry import request_retry
 from agentbus.agents._repetition._model import Resolution
-from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.testing import Simulation
 from tests.support.failure_kinds import http_error
 

@@ -9,15 +9,15 @@ from typing import Any
 import pytest
 
 from agentbus import Node
+from agentbus._turns._codec import HEAD, TurnCancelled, WithdrawTurn, encode
+from agentbus._turns._journal_feed import JournalFeeds
+from agentbus._turns._journal_reader import JournalReader
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._journal_writer import key_of
+from agentbus._turns._machine import PartEntry, TurnClaimed, TurnEnded
 from agentbus.errors import AgentBusError, StorageFailed, Unauthorized
 from agentbus.storage import Bucket
 from agentbus.storage.turns import TurnInterrupted, TurnNotFound
-from agentbus.storage.turns._codec import HEAD, TurnCancelled, WithdrawTurn, encode
-from agentbus.storage.turns._journal_feed import JournalFeeds
-from agentbus.storage.turns._journal_reader import JournalReader
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._journal_writer import key_of
-from agentbus.storage.turns._machine import PartEntry, TurnClaimed, TurnEnded
 from agentbus.testing import Simulation
 from agentbus.transports.memory import MemoryTransport
 from tests.storage.fault_seeds import SEEDS

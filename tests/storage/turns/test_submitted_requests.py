@@ -8,17 +8,17 @@ import pytest
 
 from agentbus import Node, Refused, StreamLimits
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns._addresses import TurnAddress, plain_receipt_key, receipt_key
+from agentbus._turns._codec import NOTICE_FORMAT, SUBMITTED_FORMAT, TurnAsked, TurnReceipt
+from agentbus._turns._handle import named_handle
+from agentbus._turns._journal_feed import JournalFeeds
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._journal_sweeper import JournalSweeper
+from agentbus._turns._journal_writer import TurnJournal, key_of
+from agentbus._turns._submitting import submit_request
 from agentbus.errors import SchemaMismatch
 from agentbus.messaging._encoding._idempotency import chosen_request_id
 from agentbus.storage.turns import TurnNotFound
-from agentbus.storage.turns._addresses import TurnAddress, plain_receipt_key, receipt_key
-from agentbus.storage.turns._codec import NOTICE_FORMAT, SUBMITTED_FORMAT, TurnAsked, TurnReceipt
-from agentbus.storage.turns._handle import named_handle
-from agentbus.storage.turns._journal_feed import JournalFeeds
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._journal_sweeper import JournalSweeper
-from agentbus.storage.turns._journal_writer import TurnJournal, key_of
-from agentbus.storage.turns._submitting import submit_request
 from agentbus.testing import Simulation
 from tests.entities.journal import simulated
 
@@ -211,8 +211,8 @@ print(*sys.modules)
 """
     modules = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
     own = {"_accepting", "_awaiting", "_handle", "_submitted_approval", "_submitted_events", "_submitting"}
-    assert not {f"agentbus.storage.turns.{name}" for name in own}.intersection(modules)
-    assert ("agentbus.storage.turns" in modules) == durable
+    assert not {f"agentbus._turns.{name}" for name in own}.intersection(modules)
+    assert ("agentbus._turns" in modules) == durable
 
 
 @simulated
@@ -223,7 +223,7 @@ async def test_accepted_request_outlasts_a_crash_before_its_first_run(sim, monke
     kind = counting_shop(charges := [])
     web = await sim.node("web")
     with monkeypatch.context() as patch:
-        patch.setattr("agentbus.storage.turns._durable_rpc.run", hang)
+        patch.setattr("agentbus._turns._durable_rpc.run", hang)
         await host(sim, kind)
         turn = await submit(web, kind)
         await sim.sleep(1)

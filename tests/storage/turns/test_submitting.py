@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from agentbus import Agent, NoResponders, Refused, rpc
+from agentbus._turns._handle import named_handle
 from agentbus.errors import ConfigurationError, DefinitionError, HandlerFailed, SubjectError, TurnCancelled
 from agentbus.storage.turns import TurnHandle, TurnNotFound
-from agentbus.storage.turns._handle import named_handle
 from agentbus.testing import Simulation
 from tests.entities.journal import simulated
 

@@ -5,11 +5,11 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Message, Refused, on, rpc
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._parked_turns import read_wait
 from agentbus.entities import Entity
 from agentbus.errors import HandlerFailed, TurnCancelled
 from agentbus.storage.turns import TurnNotFound
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._parked_turns import read_wait
 from agentbus.testing import Simulation, explore
 from tests.entities.journal import simulated
 

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Message, rpc
-from agentbus.storage.turns import _journal_writer
-from agentbus.storage.turns._codec import TurnWoken, WakeTurn
-from agentbus.storage.turns._parked_turns import ParkedTurns
-from agentbus.storage.turns._waiting import TurnWaiter
+from agentbus._turns import _journal_writer
+from agentbus._turns._codec import TurnWoken, WakeTurn
+from agentbus._turns._parked_turns import ParkedTurns
+from agentbus._turns._waiting import TurnWaiter
 from agentbus.testing import Simulation
 
 

@@ -7,9 +7,9 @@ import pytest
 from agentbus import Node, Refused
 from agentbus._inspection._timelines import turn_timeline
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns._codec import TurnAsked
 from agentbus.storage._timelines._model import redacted
 from agentbus.storage.turns import TurnNotFound
-from agentbus.storage.turns._codec import TurnAsked
 from agentbus.testing import Simulation
 
 from .documents import Classifier, Classify, Comment, Decision, Document, Documents, Label

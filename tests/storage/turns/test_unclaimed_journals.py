@@ -8,13 +8,13 @@ import pytest
 
 from agentbus import AgentBusError
 from agentbus._inspection._turns import TurnFinder
+from agentbus._turns import _turn_runner
+from agentbus._turns._codec import FORMAT, TurnAsked
+from agentbus._turns._detached_requests import DetachedRequests
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._journal_sweeper import JournalSweeper
 from agentbus.conversations import Ask as Question
 from agentbus.errors import SchemaMismatch, StorageFull
-from agentbus.storage.turns import _turn_runner
-from agentbus.storage.turns._codec import FORMAT, TurnAsked
-from agentbus.storage.turns._detached_requests import DetachedRequests
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._journal_sweeper import JournalSweeper
 from tests.entities.journal import simulated
 from tests.rare_moments import HeldCall
 

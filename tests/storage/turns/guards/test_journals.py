@@ -4,19 +4,20 @@ import asyncio
 
 import pytest
 
+from agentbus._turns import _journal_writer
+from agentbus._turns._codec import FORMAT, HEAD, TurnRecord, decode, encode
+from agentbus._turns._journal_feed import JournalFeeds
+from agentbus._turns._journal_reader import JournalReader
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._journal_values import delete_values
+from agentbus._turns._journal_writer import TurnJournal, key_of
+from agentbus._turns._machine import PartEntry, StepId, StepStarted, TurnClaimed, TurnEnded
+from agentbus._turns._replay_state import ReplayState
+from agentbus._turns._turn_lookup import find_turn
 from agentbus.errors import CheckpointInvalid, ConfigurationError, Conflict, PayloadTooLarge
 from agentbus.messaging._encoding._caller_scope import ANY_CLIENT, CallerScope
-from agentbus.storage.turns import TurnNotFound, _journal_writer
-from agentbus.storage.turns._codec import FORMAT, HEAD, TurnRecord, decode, encode
-from agentbus.storage.turns._journal_feed import JournalFeeds
-from agentbus.storage.turns._journal_reader import JournalReader
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._journal_values import delete_values
-from agentbus.storage.turns._journal_writer import TurnJournal, key_of
-from agentbus.storage.turns._machine import PartEntry, StepId, StepStarted, TurnClaimed, TurnEnded
+from agentbus.storage.turns import TurnNotFound
 from agentbus.storage.turns._model import TurnLost
-from agentbus.storage.turns._replay_state import ReplayState
-from agentbus.storage.turns._turn_lookup import find_turn
 from tests.entities.journal import simulated
 from tests.rare_moments import HeldCall
 from tests.storage.turns.earlier_journals import pretend_migration, store_chosen_journal

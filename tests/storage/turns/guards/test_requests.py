@@ -5,6 +5,16 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Context, rpc
+from agentbus._turns import _detached_requests
+from agentbus._turns._codec import FORMAT, JoinTurn, TurnAsked, TurnJoined
+from agentbus._turns._detached_requests import DetachedRequests
+from agentbus._turns._durable_rpc import _begin
+from agentbus._turns._earlier_owners import DELAY_S, client_of_turn
+from agentbus._turns._journal_reader import JournalReader
+from agentbus._turns._journal_store import JournalStore
+from agentbus._turns._journal_writer import MANY, TurnJournal, key_of
+from agentbus._turns._machine import StepId, SubTurn, TurnClaimed
+from agentbus._turns._resumable_reply import CLAIM_S, CONTINUE_S, _ResumingReader
 from agentbus.errors import (
     AgentBusError,
     Conflict,
@@ -14,16 +24,7 @@ from agentbus.errors import (
 )
 from agentbus.messaging._encoding._caller_scope import ANY_CLIENT, CallerScope
 from agentbus.messaging._encoding._serialization import Signs
-from agentbus.storage.turns import TurnInterrupted, _detached_requests, step_in_pieces
-from agentbus.storage.turns._codec import FORMAT, JoinTurn, TurnAsked, TurnJoined
-from agentbus.storage.turns._detached_requests import DetachedRequests
-from agentbus.storage.turns._durable_rpc import _begin
-from agentbus.storage.turns._earlier_owners import DELAY_S, client_of_turn
-from agentbus.storage.turns._journal_reader import JournalReader
-from agentbus.storage.turns._journal_store import JournalStore
-from agentbus.storage.turns._journal_writer import MANY, TurnJournal, key_of
-from agentbus.storage.turns._machine import StepId, SubTurn, TurnClaimed
-from agentbus.storage.turns._resumable_reply import CLAIM_S, CONTINUE_S, _ResumingReader
+from agentbus.storage.turns import TurnInterrupted, step_in_pieces
 from tests.entities.journal import simulated
 from tests.rare_moments import HeldCall, was_logged
 from tests.storage.turns.earlier_journals import store_chosen_journal

@@ -1,0 +1,79 @@
+"""The errors with which a turn stops, because agentbus cannot repeat it safely.
+
+Arguments can contain secrets, so only the operator's listing shows them. The caller's error has just the names.
+"""
+
+from __future__ import annotations
+
+from ..agents._repetition._stop_errors import cannot_repeat
+from ._machine import StepCalled
+
+LISTED_TEXT = "__agentbus_listed_text__"
+"""The attribute of an error that holds its text for operators."""
+
+
+def differing_step(recorded: StepCalled, new: StepCalled) -> Exception:
+    return _error(
+        "the replay makes a new call before it has repeated a recorded one. Recorded: {}. New: {}. Compute random "
+        "values and formatted times in a step, and keep the steps of unfinished turns unchanged.",
+        recorded,
+        new,
+    )
+
+
+def skipped_step(recorded: StepCalled) -> Exception:
+    return _error(
+        "the replay has ended without a recorded call. Recorded: {}. Let decisions depend only on the request and on "
+        "the results of steps.",
+        recorded,
+    )
+
+
+def ambiguous_step(recorded: StepCalled, new: StepCalled) -> Exception:
+    return _error(
+        "steps with one name cannot be distinguished, so a call may get the result or the key of another call. "
+        "Recorded: {}. New: {}. Name each step after its item, as in f'pay {{order.id}}'.",
+        recorded,
+        new,
+    )
+
+
+def doubtful_retry(failed: StepCalled, new: StepCalled, *, may_be_undone: bool) -> Exception:
+    reason = "another step may have undone it" if may_be_undone else "the calls have values that cannot be compared"
+    return _error(
+        f"a failed step may have taken effect and is called again, but {reason}. Recorded: {{}}. New: {{}}. If the "
+        "call is new work, pass the attempt's number as an argument, or let the error inherit from Refused. If it is "
+        "a retry, call it directly after the error, with the same function and the same objects.",
+        failed,
+        new,
+    )
+
+
+def shared_key(first: StepCalled, second: StepCalled) -> Exception:
+    return _error(
+        "two steps have received the same idempotency key, so an external system may ignore the second step. Recorded: "
+        "{}. New: {}. Pass ctx instead, and read ctx.idempotency_key inside each step.",
+        first,
+        second,
+    )
+
+
+def uncancelled_step(recorded: StepCalled) -> Exception:
+    return _error(
+        "the handler has cancelled a step and has continued without it, but the replay does not cancel that step. "
+        "Recorded: {}. Put the timeout inside the step.",
+        recorded,
+    )
+
+
+def _error(template: str, *calls: StepCalled) -> Exception:
+    error = cannot_repeat(template.format(*map(label_of, calls)))
+    texts = (each.arguments.text if each.arguments else "" for each in calls)
+    shown = (label_of(call) + (f" with {text}" if text else "") for call, text in zip(calls, texts, strict=True))
+    vars(error)[LISTED_TEXT] = template.format(*shown)
+    return error
+
+
+def label_of(call: StepCalled) -> str:
+    """Return how errors refer to a call."""
+    return f"step {call.step.name!r}" if call.ordinal is None else call.step.name
