@@ -7,6 +7,9 @@ also called *entries*: a `Note` for each key, and a `Tally` for each node's part
 * `Seat` gives an agent access to the board. `Watch` follows changes.
 * `Board`, `Note`, `Tally` and `Stamp` are the mergeable state (join-semilattices), and need no network.
 * `Gossip` is the state machine that decides which messages to send.
+
+`_writer_ids` transfers the tallies of a stopped board to a later board, `_shared_tallies` bounds the tallies of crashed
+boards, and `_retirement` keeps deleted notes deleted.
 """
 
 from __future__ import annotations

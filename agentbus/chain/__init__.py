@@ -9,6 +9,8 @@ buyers open with `agentbus.hire.hire`. This package needs the extra ``chain``.
 The contracts are not audited.
 
 Their Vyper sources, ABIs and bytecode are in the package's folder ``agentbus/chain/contracts``.
+
+In a checkout of the repository, ``python -m tests.chain.compile`` compiles the contracts.
 """
 
 from __future__ import annotations

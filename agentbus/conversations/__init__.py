@@ -14,6 +14,15 @@
 * `AnswerInvalid` is raised by `ask` when the model does not produce the requested type.
 
 This package needs the ``models`` extra: ``pip install "agentbus-network[models]"``.
+
+`_tool_loop` joins the subpackages `models/`, `tools/`, `sessions/` and `budgets/`. `sharing/` lets other nodes call a
+model.
+
+Where to look:
+
+* What does a model receive after a failed turn? `_tool_loop` closes the turn, and `_history_repair` builds the request.
+* When is a model call or a tool call retried? `_outages` and `tools/_outages` decide, and `_turns/_waiting_callers`
+  checks whether a caller still waits.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@
 * `selfhealing`: a network of twelve agents repairs itself.
 * `learn`: agents learn to read handwritten digits from one another.
 * `team`: a planner and three workers do a task with a language model.
+
+The demos share `_runner` and `_child_processes`. Only `agentbus.cli` imports this package.
 """
 
 NUMPY = 'the demos compute with numpy: pip install "agentbus-network[demo]"'

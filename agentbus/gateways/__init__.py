@@ -10,6 +10,9 @@ ten scenarios of MCP's conformance suite for servers whose tools return text.
 
 A gateway for another protocol needs only public methods of its `Context`. `Node` has the same methods, except for
 `speaking_as`.
+
+Each protocol has its own module, which receives a `Frontend` object from `_gateway`. `_admission` identifies the
+caller, `_calls` sends every request, and `_endings` maps a request's three endings to each protocol.
 """
 
 from __future__ import annotations

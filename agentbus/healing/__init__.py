@@ -10,6 +10,13 @@ which is called the *epoch*.
 * Write your own rules with `Policy`, `on_fault` and `Known`. The actions are `Quarantine`, `Restart`, `Rehost`, `Shed`,
   `Probation` and `Rejoin`.
 * Implement `Effector` to restart and re-host agents in your own way.
+
+`_healing_services` builds the three services for ``Node(healing=...)``. The healer publishes its weights as
+`Bus.standings`, and the core reaches detection and the healer through `agents/_healing_hooks`.
+`runtime/_process_restart` starts the program again.
+
+When is a handler stuck, and which remedy follows? `runtime/_behaviors/_running_handlers` samples the handlers,
+`_diagnosis` decides, and `_remedies` acts.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ are whole numbers of *ticks*, the smallest unit of money.
 * A seller marks an `@rpc` with `priced`. A buyer finds it with `listings`, and calls it on the `Tab` that `hire` opens.
 * `EscrowPayments` pays on the escrow ledger. Implement `Payments` to pay in another way.
 * `compute` divides a job among `Provider` agents, which run WebAssembly with `run_wasm` (extra ``wasm``).
+
+`_priced` has the paid behaviors, `_tab` the tabs, and `_tab_hold` the holds that back them. For `_compute`, `_machine`
+schedules a job, `_job_runner` runs it, and `_job_journal` stores it.
 """
 
 from __future__ import annotations

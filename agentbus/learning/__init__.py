@@ -10,6 +10,9 @@
 * Secure aggregation and differential privacy: `masks`, `homomorphic`, `noise`, `noisy_gradients`, `epsilon`
 
 Needs the extra ``learning``: ``pip install "agentbus-network[learning]"``.
+
+`_federation_coordinator` runs the rounds, and `standby/` provides its failover. `gossiping/` learns without a
+coordinator.
 """
 
 from __future__ import annotations

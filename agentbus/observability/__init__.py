@@ -1,4 +1,8 @@
-"""Logs, counters and tracebacks. A program can call `configure` to log in the format of ``agentbus run``."""
+"""Logs, counters and tracebacks. A program can call `configure` to log in the format of ``agentbus run``.
+
+When does an interruption become a warning? `_grace_period` chooses the level for the log lines of agentbus, and
+`transports/embedded/_log_levels` chooses it for the log lines of nats-server.
+"""
 
 from __future__ import annotations
 

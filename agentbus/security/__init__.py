@@ -13,6 +13,12 @@ A *realm* is one trust domain, and each enrolment is valid in one realm.
 * `Guard` signs a node's frames, and rejects forged, expired and replayed frames. `GuardCounters` counts them.
 
 This package needs the extra ``security``: ``pip install "agentbus-network[security]"``.
+
+Where to look:
+
+* Which replay records does a worker read, and why is that enough? See `_replay_claim_reads`.
+* How is an enrolment renewed, and how is a server's certificate issued? See `_enrolment_renewal` and
+  `realm/_certificates`.
 """
 
 from __future__ import annotations

@@ -5,6 +5,8 @@
 * `CheckpointedAgent`, `Checkpointed`, `Checkpoints` and `Checkpoint` save and restore the state of agents.
 * `Timeline` and `TimelineEntry` say what happened to a durable turn or to a key of an entity.
 * `agentbus.storage.leases` provides leases with fencing tokens.
+
+What happens to a write that was not acknowledged? Every feature uses `_pending_write` for it.
 """
 
 from __future__ import annotations

@@ -8,6 +8,15 @@
 * `check_transport` tests your own transport against the guarantees of `agentbus.transport`.
 
 `RealmCluster` is imported on first use, because it needs the ``security`` extra.
+
+Where to look:
+
+* Which waits does `explore` treat as calls to outside services? `_fake_services` decides, `_service_fault_plans` plans
+  the faults, and `_service_faults` raises the errors.
+* How does `explore` detect stopped work? It uses `_support/_simulation_hooks`, which also lets the system time count
+  as the current time in a simulation.
+* How does a simulation skip idle time? `_time_skipping` decides when to jump, and `_traced_timers` decides which timers
+  a jump advances.
 """
 
 from typing import TYPE_CHECKING

@@ -6,6 +6,9 @@
 | ``embedded://`` or ``embedded://NAME`` | the nats-server that this user's processes share; started when needed |
 | ``nats://[USER:PASSWORD@]HOST[:PORT][,...]`` | a nats-server |
 | ``tls://...`` | a nats-server that must use TLS |
+
+How much bulk data may be in transit? `_support/_congestion_window` measures a line, and `_receive_window` shares it
+among the readers: `nats/_pull_window`, `nats/_paced_reads`, content and weights. `nats/_upload_queue` paces the writes.
 """
 
 from __future__ import annotations

@@ -8,6 +8,12 @@ unnoticed. This package needs the extra ``security``.
 * `propose` submits a proposal and returns the `Decision`, which `verified_decision` checks offline.
 * `outcome_of` asks what became of a proposal with a chosen id, and returns a `ProposalOutcome`.
 * A `Voter` votes in methods that are marked with `votes`, and applies decisions in methods marked with `enacts`.
+
+`_decisions` verifies a decision. `_ballot_box`, `_decision_log` and `_decision_index` hold the state of the `Clerk`,
+and `_effect_positions` runs each effect of a voter once.
+
+How does a starting voter hold back its messages and timers? `_voter` decides, and `runtime/_behaviors/_start_gate`
+holds them back.
 """
 
 from __future__ import annotations

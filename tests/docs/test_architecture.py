@@ -1,18 +1,26 @@
-"""docs/architecture.md names every package, and draws the layers that pyproject.toml enforces."""
+"""docs/architecture.md draws the enforced layers, and the modules that it and the packages' docstrings name exist."""
 
 from __future__ import annotations
 
+import ast
 import re
 import tomllib
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "architecture.md").read_text()
+SOURCE = ROOT / "agentbus"
+PRIVATE_MODULE = re.compile(r"(?<!`)`((?:\w+/)*_[a-z]\w*)/?`(?!`)")
+"""A path to a private module or package. Other private names in a package's docstring need double backticks."""
 
 
-def test_each_package_has_its_row() -> None:
-    packages = {path.parent.name for path in (ROOT / "agentbus").glob("*/__init__.py")}
-    assert {name for name in packages if f"`{name}/" not in PAGE} == set()
+def exists(path: Path) -> bool:
+    return path.with_suffix(".py").is_file() or (path / "__init__.py").is_file()
+
+
+def test_the_page_names_each_package() -> None:
+    packages = {path.parent.name for path in SOURCE.glob("*/__init__.py")}
+    assert packages - set(re.findall(r"`(\w+)/?`", PAGE)) == set()
 
 
 def test_the_layers_are_those_of_the_contract() -> None:
@@ -24,6 +32,17 @@ def test_the_layers_are_those_of_the_contract() -> None:
 
 
 def test_each_module_that_the_page_names_exists() -> None:
-    named = re.findall(r"`((?:[a-z]+/)+_\w+)`", PAGE)
+    named = PRIVATE_MODULE.findall(PAGE)
     assert len(named) > 20
-    assert [path for path in named if not (ROOT / "agentbus" / f"{path}.py").exists()] == []
+    assert [name for name in named if not exists(SOURCE / name)] == []
+
+
+def test_each_module_that_the_docstring_of_a_package_names_exists() -> None:
+    """A path starts at that package, or at `agentbus/`."""
+    named = [
+        (path.parent, name)
+        for path in SOURCE.rglob("__init__.py")
+        for name in PRIVATE_MODULE.findall(ast.get_docstring(ast.parse(path.read_text("utf-8"))) or "")
+    ]
+    assert len(named) > 400
+    assert [(package, name) for package, name in named if not (exists(package / name) or exists(SOURCE / name))] == []

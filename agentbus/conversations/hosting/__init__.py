@@ -5,6 +5,9 @@
 * `Adapter` is the base class for a further framework. Its `run` method receives a `HostedTurn`, and reports each
   `ModelCall` and `ToolCall` of the framework.
 * `Image`, `ToolDefinition` and `StoredMessage` are the values that an adapter receives and stores.
+
+Each framework has one adapter. `_work_scopes` gives each tool call and graph node its idempotency key, `_pauses` turns
+a framework's pause into an approval, and `_langgraph_checkpointer` stores a graph's checkpoints in the session.
 """
 
 from __future__ import annotations

@@ -3,6 +3,12 @@
 * `session` opens a conversation for one turn at a time, and yields its `Session`.
 * `list_sessions`, `read_session`, `delete_session` and `SessionInfo` are for administration.
 * `SessionFull` and `SessionLost` are the errors of sessions.
+
+Where to look:
+
+* Which turn gets a session next? `_turn_queue` waits, `_queue_machine` orders the turns, and `_turns/_held_sessions`
+  releases the sessions of an ended turn.
+* Which history does a turn use if a client supplies one? See `_named_chat`, `_chat_tree` and `_supplied_history`.
 """
 
 from __future__ import annotations

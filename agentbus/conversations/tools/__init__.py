@@ -5,6 +5,10 @@
 * `toolbox` builds the tools of one turn from functions, methods and the results of `wanted`.
 * `FindTools` (answered by `FoundTools` with `OfferedTool`s) and `CallTool` (answered by a stream of `ToolResult`) are
   the requests behind them. Programs can send them, and `find` finds every agent that answers both.
+
+Which key does a model's tool call get? `_retried_calls` decides, `_earlier_calls` compares the call with a handler's
+record, and `_call_attempt` runs it through `_lowlevel/attempts`. `conversations/hosting/_own_tools` does the same for a
+framework's tools.
 """
 
 from ._codec import CallTool, FindTools, FoundTools, OfferedTool, ToolResult

@@ -1,1 +1,4 @@
-"""Implements `@cron`, which combines the schedules of entities with submitted turns."""
+"""Implements `@cron`, which combines the schedules of entities with submitted turns.
+
+When does a `@cron` method run? `_model` decides, and `_scheduler` submits the turns.
+"""

@@ -1,4 +1,12 @@
-"""Create and administer a realm: its operator's keys, its roles' permissions, and the files for servers and members."""
+"""Create and administer a realm: its operator's keys, its roles' permissions, and the files for servers and members.
+
+Where to look:
+
+* When is a damaged store set aside? `transports/embedded/_store_check` verifies checksums, `_peer_replicas` checks the
+  other servers, `_last_copies` compares the store with them, and `_store_repair` acts.
+* How is a server added or retired? `_cluster_survey` decides, `_cluster_resizing` acts, and `_server_membership`
+  changes the folder.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,8 @@ number, its *fencing token*. Other systems can check the token to reject late wr
 * `Leases` and `Lease` acquire, hold and release leases in any store with compare-and-set.
 * `LeaseMachine` is the pure state machine that makes the decisions.
 * `Holder`, `LeaseRecord` and `LeaseConfig` are the values and settings.
+
+How do singletons, data owners, clerks and coordinators hold a lease? See `_leader_election`.
 """
 
 from __future__ import annotations
