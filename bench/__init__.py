@@ -9,7 +9,7 @@ from types import TracebackType
 def _explain_missing_package(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
     """Replace the traceback for a package that is not installed with the remedy."""
     name = error.name if isinstance(error, ModuleNotFoundError) else None
-    if not name or name.startswith(("agentbus.", "bench.")):
+    if not name or name.startswith(("agentbus.", "bench.", "harness.")):
         sys.__excepthook__(kind, error, traceback)
         return
     print(

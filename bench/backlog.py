@@ -39,11 +39,10 @@ from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 from agentbus.transports.nats._snapshots import request
 from agentbus.transports.nats._transport import NatsTransport
-
-from ._harness.nats_server import binary, free_cluster_port, free_port
-from ._harness.realm_servers import World
-from ._harness.site_network import HOST, PatientNode, Uplink
-from ._harness.waiting import poll_until
+from harness.nats_server import binary, free_cluster_port, free_port
+from harness.realm_servers import World
+from harness.site_network import HOST, PatientNode, Uplink
+from harness.waiting import poll_until
 
 PATIENCE_S = 600.0
 AT_ONCE = 8

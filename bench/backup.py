@@ -45,10 +45,9 @@ from agentbus.testing import RealmCluster
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports._interface import Inspecting
 from agentbus.transports.nats._snapshots import call, until_replicated
-
-from ._harness.site_network import PatientNode
-from ._harness.slow_disk import SlowDisk
-from ._harness.waiting import poll_until
+from harness.site_network import PatientNode
+from harness.slow_disk import SlowDisk
+from harness.waiting import poll_until
 
 EVENT_BYTES, FLUSH_S = 500, 0.003
 REALM, VALUE_BYTES, PATIENCE_S = "shop", 10_000, 120.0

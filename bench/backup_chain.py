@@ -29,8 +29,8 @@ from agentbus.security import KeyPair
 from agentbus.security.realm import RealmFolder, Wanted
 from agentbus.storage import Bucket, CheckpointedAgent
 from agentbus.testing import RealmCluster
+from harness.nats_server import free_cluster_port
 
-from ._harness.nats_server import free_cluster_port
 from .backup import PATIENCE_S, REALM, client_with_enroller, command, empty_servers, node_of
 
 CUSTOMERS = 8

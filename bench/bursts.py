@@ -32,7 +32,7 @@ from agentbus import Agent, AgentBusError, Context, Message, Node, rpc
 from agentbus.collector import short_pauses
 from agentbus.entities import Entity, EntityContext
 from bench._harness.checkout import extract
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 ROOT = Path(__file__).resolve().parent.parent
 BURSTS = {"requests": (6_000, 60_000), "turns": (500, 5_000), "publishes": (10_000, 100_000)}

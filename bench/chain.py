@@ -25,8 +25,8 @@ from agentbus.errors import ChainFailed
 from agentbus.hire import hire, listings, priced
 from agentbus.ledger import Ed25519, Key, Reader
 from agentbus.observability import configure
-from bench._harness.local_chain import LocalChain, local_chain, write_log
-from bench._harness.waiting import until
+from harness.local_chain import LocalChain, local_chain, write_log
+from harness.waiting import until
 
 RECORDS, CALLS, PRICE = 10_000, 1000, 10
 SIZES = (1, 2, 3, 4, 7, 8, 9, 100, 256, 257, 1000, 4097, 8191, 8193, 9999)

@@ -25,8 +25,7 @@ from agentbus.entities import Entity, EntityContext
 from agentbus.observability._log_setup import configure
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Cluster
-
-from ._harness.postgres import Postgres, running_postgres
+from harness.postgres import Postgres, running_postgres
 
 CATCH_UP_S = 180.0
 

@@ -25,7 +25,7 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from agentbus import Agent, Context, Node, on
 from agentbus.transports._interface import Inspecting, StoredMessage
 from agentbus.transports._stream_specs import stamped
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 
 TOPICS, PUBLISHERS, HANDLERS, WORKERS = 500, 3, 5, 3
 SEEN = "agentbus_plant_seen"

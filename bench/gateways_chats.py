@@ -31,9 +31,9 @@ from openai import AsyncOpenAI, OpenAIError
 
 from agentbus import Agent, Context, Node, rpc
 from agentbus.conversations import Ask, Model, Part, tool
+from harness.nginx import nginx
 
 from ._harness.broker import nats_server
-from ._harness.nginx import nginx
 from .gateways import free_port, started
 
 CHATS, CLIENTS, RESTARTS = 200, 50, 20

@@ -121,5 +121,6 @@ if __name__ == "__main__":
     asked = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         extract(asked.commit, Path(folder))
-        Path(folder, "bench").symlink_to(ROOT / "bench")  # `python -m` imports from its working directory first
+        for package in ("bench", "harness"):  # `python -m` imports from its working directory first.
+            Path(folder, package).symlink_to(ROOT / package)
         asyncio.run(main(Path(folder), asked.rounds))

@@ -28,7 +28,7 @@ from agentbus.chain import Chain, ChainPayments
 from agentbus.chain._payment_channels import TabsContract
 from agentbus.hire import Outcome, Provider, compute, hire, listings, priced
 from agentbus.observability import configure
-from bench._harness.nats_server import NatsServer, free_port
+from harness.nats_server import NatsServer, free_port
 
 DELAY_S, PRICE, ROUNDS, CALLS, CALLERS = 0.1, 1000, 10, 2000, 20
 

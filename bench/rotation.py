@@ -33,10 +33,9 @@ from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.security import Credentials, Identity
 from agentbus.security._token_enrolment import enroll_by_token
 from agentbus.security.realm import RealmFolder
-
-from ._harness.machine_fleet import Fleet, eventually
-from ._harness.site_network import HOST, PatientNode, SiteNetwork
-from ._harness.waiting import poll_until
+from harness.machine_fleet import Fleet, eventually
+from harness.site_network import HOST, PatientNode, SiteNetwork
+from harness.waiting import poll_until
 
 PLACES = ("hub", "north")
 PAUSE_S = 0.05

@@ -28,10 +28,10 @@ from statistics import median
 
 from agentbus import Agent, Context, Message, Node, on
 from agentbus.observability._log_setup import configure as configure_logs
+from harness.site_network import SiteNetwork
+from harness.waiting import poll_until
 
 from ._harness.broker import nats_server
-from ._harness.site_network import SiteNetwork
-from ._harness.waiting import poll_until
 
 DOWN_S = 60.0
 AT_SITE, AT_HUB = 5000, 100

@@ -26,8 +26,8 @@ from agentbus import Agent, Context, Message, Node, rpc
 from agentbus.entities import Entity, EntityContext
 from agentbus.storage import Bucket
 from bench._harness.checkout import extract
-from bench._harness.nats_server import NatsServer
-from bench._harness.slow_disk import SlowDisk
+from harness.nats_server import NatsServer
+from harness.slow_disk import SlowDisk
 
 ROOT = Path(__file__).resolve().parent.parent
 SLOW_S = 0.002

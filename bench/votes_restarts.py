@@ -173,8 +173,8 @@ async def decide(node: Node, number: int) -> float:
 
 async def takeovers(decisions: int, folder: Path) -> bool:
     """Kill one clerk after another, on three servers with identities."""
-    from bench._harness.machine_fleet import Fleet  # An earlier release cannot import this module.
-    from bench._harness.nats_server import free_port
+    from harness.machine_fleet import Fleet  # An earlier release cannot import this module.
+    from harness.nats_server import free_port
 
     layout = Layout(realm="bench", buckets=dict.fromkeys(("checkpoints", "log"), ("{agent}.>",)))
     ports, numbers = [free_port() for _ in range(6)], count()

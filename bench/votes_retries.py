@@ -28,10 +28,10 @@ from agentbus.observability._log_setup import configure
 from agentbus.testing import Cluster
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.votes import Clerk, propose
+from harness.site_network import HOST, PatientNode, Uplink
+from harness.waiting import poll_until
 
 from ._harness.processes import child
-from ._harness.site_network import HOST, PatientNode, Uplink
-from ._harness.waiting import poll_until
 from .child import Channel
 from .votes import KEYS, LOG, SIGNERS, Agreeing, Choice, charter_of
 

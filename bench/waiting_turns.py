@@ -30,8 +30,8 @@ from agentbus.observability._process_usage import process_usage
 from agentbus.security import Identity, KeyPair, approvals
 from agentbus.transports._interface import Redelivering
 from bench._harness.processes import Child, child
-from bench._harness.realm_servers import World
 from bench.child import Channel
+from harness.realm_servers import World
 
 Listed = tuple[approvals.WaitingReply, approvals.WaitingCall]
 

@@ -66,6 +66,6 @@ def no_default_ports(refused_ports):
         refused_ports.clear()
         pytest.fail(
             f"The test tried to connect to a default port: {ports}. "
-            "Get a port from `free_port` in bench/_harness/nats_server.py.",
+            "Get a port from `free_port` in harness/nats_server.py.",
             pytrace=False,
         )

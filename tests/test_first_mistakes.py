@@ -24,7 +24,7 @@ from agentbus.cli._types._json_mapping import example
 from agentbus.cli._types._message_type_registry import KnownTypes
 from agentbus.errors import HandlerFailed
 from agentbus.wire.v1 import blackboard_pb2, escrow_pb2
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli.commands import agentbus as command
 
 

@@ -13,12 +13,12 @@ IMPORT_OF_TESTS = re.compile(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("folder", ["agentbus", "bench", "docs", "examples"])
+@pytest.mark.parametrize("folder", ["agentbus", "bench", "docs", "examples", "harness"])
 def test_imports_of_tests_occur_only_in_tests(folder):
     files = [path for path in (ROOT / folder).rglob("*.py") if ".venv" not in path.relative_to(ROOT).parts]
     assert files
     importers = [path.relative_to(ROOT).as_posix() for path in files if IMPORT_OF_TESTS.search(path.read_text("utf-8"))]
-    assert importers == [], "These files import tests. Move the shared code to bench/_harness/."
+    assert importers == [], "These files import tests. Move the shared code to harness/."
 
 
 @pytest.mark.parametrize(

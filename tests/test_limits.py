@@ -16,7 +16,7 @@ from agentbus import Agent, Context, Node, cooperative, on, rpc
 from agentbus.errors import Busy, ConfigurationError, DeadlineExceeded, DefinitionError, NoBids, SchemaMismatch
 from agentbus.limits import FLOOD, KEPT, Bucket, Buckets, Limits, Principal, Rate
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.virtual_loop import run_virtually
 
 ARRIVALS = st.lists(st.tuples(st.floats(0.0, 5.0), st.integers(1, 40)), min_size=1, max_size=60)

@@ -13,7 +13,7 @@ from agentbus._support._subjects import Subjects
 from agentbus.messaging._encoding._serialization import PLAIN, Frame, encode_frame, full_name
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers, Transport
-from bench._harness.waiting import until
+from harness.waiting import until
 
 DEFAULT = Subjects("default")
 

@@ -1,4 +1,1 @@
-"""The harness that benchmarks and tests share: servers, fault injection, child processes, measurements and reports.
-
-This file imports nothing, because the tests of the core use the harness in environments with few packages.
-"""
+"""Runs the child processes of a benchmark, measures them and reports the results."""

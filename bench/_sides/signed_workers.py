@@ -16,9 +16,9 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from agentbus import Agent, Context, Node, on
 from agentbus.security.realm._restore_access import streams_connection
 from agentbus.transports.nats import NatsTransport
+from harness.realm_servers import World
+from harness.shaped_line import ShapedLine
 
-from .._harness.realm_servers import World
-from .._harness.shaped_line import ShapedLine
 from ..child import Channel
 
 TIMEOUT_S = 420.0

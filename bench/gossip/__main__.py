@@ -66,7 +66,8 @@ def _measure_version(version: str, nab: Path | None) -> None:
     print(f"\nWith {version}:", flush=True)
     with tempfile.TemporaryDirectory() as folder:
         extract(version, Path(folder))
-        Path(folder, "bench").symlink_to(ROOT / "bench")  # `python -m` imports from its working directory first.
+        for package in ("bench", "harness"):  # `python -m` imports from its working directory first.
+            Path(folder, package).symlink_to(ROOT / package)
         overrides = ["--against=", *([f"--nab={nab.resolve()}"] if nab else [])]
         subprocess.run([sys.executable, "-m", "bench.gossip", *sys.argv[1:], *overrides], cwd=folder, check=False)
 

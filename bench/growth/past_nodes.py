@@ -18,9 +18,9 @@ from agentbus.security.realm._register_records import NodeRecord
 from agentbus.security.realm._register_stream import RegisterStream
 from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.transport import Transport
+from harness.machine_fleet import DAY_S, Fleet, now
 
 from .._harness.frame import Ground, Measures
-from .._harness.machine_fleet import DAY_S, Fleet, now
 from .._harness.processes import child
 from ..child import Channel
 from .sweep import Cost, Sweep

@@ -11,8 +11,8 @@ from tempfile import TemporaryDirectory
 from agentbus import Agent, Context, Message, Node, rpc
 from agentbus.detection import Alarms
 from agentbus.membership import Membership
-from bench._harness.nats_server import NatsServer
 from bench.membership.figure import Line
+from harness.nats_server import NatsServer
 
 CALLERS = 64
 

@@ -31,7 +31,7 @@ from agentbus.hire import Outcome, Provider, compute
 from agentbus.market import EscrowClient, EscrowLedger, audit
 from agentbus.observability._log_setup import configure
 from agentbus.security import Credentials, Identity
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 
 from .__main__ import missed, show
 

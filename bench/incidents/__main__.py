@@ -49,9 +49,9 @@ from agentbus.storage import Bucket
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports.nats._api_calls import call_jetstream
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import poll_until
 from bench.dashboard import cpu_s
+from harness.site_network import SiteNetwork
+from harness.waiting import poll_until
 
 from .back_office import Break, Quote, Render
 from .remedies import hour, long, stuck

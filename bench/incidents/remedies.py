@@ -17,7 +17,7 @@ from typing import Any
 from agentbus import Agent, Context, Message, Node, Refused, on
 from agentbus.observability import configure
 from agentbus.testing import Cluster, Simulation
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 from .back_office import Doorman, Render, Renderer
 from .shop import Order

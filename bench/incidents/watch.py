@@ -19,7 +19,7 @@ from starlette.routing import Route
 import agentbus.monitoring
 from agentbus._web import WebServer, web_app
 from agentbus.testing._nats_cluster import free_ports
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 ALERTS = Path(agentbus.monitoring.__file__).with_name("config") / "alerts.yml"
 

@@ -29,8 +29,7 @@ from agentbus.security.realm._restore_access import streams_connection
 from agentbus.transports.embedded._server_guardian import free_port
 from agentbus.transports.nats._snapshots import call, request
 from agentbus.transports.nats._transport import NatsTransport
-
-from .._harness.damaged_stores import (
+from harness.damaged_stores import (
     blocks_of,
     flipped_bit,
     lost_file,
@@ -39,6 +38,7 @@ from .._harness.damaged_stores import (
     until_complete,
     zeroed_block,
 )
+
 from .figures import Figure, show
 
 STREAMS = {"log": ("agentbus_prod_log", "prod.log.order"), "bucket": ("KV_prod_checkpoints", "$KV.prod_checkpoints.a")}

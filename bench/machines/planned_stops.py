@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from agentbus._concurrency._process import ChildProcess
+from harness.nats_server import free_cluster_port
+from harness.waiting import poll_until
 
 from .._harness.checkout import extract
-from .._harness.nats_server import free_cluster_port
-from .._harness.waiting import poll_until
 from ..partitions.network import RunFailed
 from . import mixed_work
 from .figures import show

@@ -21,8 +21,8 @@ from agentbus.security.enroller import Enroller
 from agentbus.security.realm import RealmFolder
 from agentbus.transports.nats._broker_url import Endpoint
 from agentbus.transports.nats._transport import NatsTransport
+from harness.site_network import PATIENCE_S, PatientNode
 
-from .._harness.site_network import PATIENCE_S, PatientNode
 from .commands import commands
 from .history import OPERATOR, Recorder
 from .servers import server_name, server_url

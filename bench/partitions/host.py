@@ -28,8 +28,8 @@ from agentbus.security import Identity
 from agentbus.sharding import collect
 from agentbus.storage import Bucket
 from agentbus.storage.leases import Holder, Leases
+from harness.site_network import PatientNode
 
-from .._harness.site_network import PatientNode
 from .agents import Counter, Courier, Desk, Tally, Till, Writer
 from .commands import commands
 from .entities import Diaries, Diary, Note, Relays

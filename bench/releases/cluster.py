@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 
 from agentbus import Agent, Node
 from agentbus.testing import RealmCluster
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 
 from .deployment import Deployment
 from .load import Load

@@ -11,10 +11,10 @@ from pathlib import Path
 from agentbus import Node
 from agentbus._healing_services import SERVICE_NAMES
 from agentbus.transports.nats import NatsTransport
+from harness.realm_servers import World
+from harness.shaped_line import ShapedLine
+from harness.waiting import poll_until
 
-from .._harness.realm_servers import World
-from .._harness.shaped_line import ShapedLine
-from .._harness.waiting import poll_until
 from ..healing_overhead.workload import Alarms
 from ..machines.figures import Figure
 from .agents import Till

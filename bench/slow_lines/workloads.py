@@ -14,9 +14,9 @@ import numpy as np
 from agentbus import Node
 from agentbus.errors import AgentBusError
 from agentbus.learning import Federation
+from harness.shaped_line import Direction
+from harness.waiting import poll_until
 
-from .._harness.shaped_line import Direction
-from .._harness.waiting import poll_until
 from ..machines.figures import Figure
 from .agents import EVENTS, READERS, Clinic, Count, Photo, Progress
 from .fleet import Fleet

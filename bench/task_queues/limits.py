@@ -26,9 +26,9 @@ from agentbus._turns._limits._codec import LimitRecord
 from agentbus._turns._limits._keeper import limit_key
 from agentbus.storage import Bucket
 from agentbus.testing import Cluster
+from harness.nats_server import free_port
 
 from .._harness.frame import Comparison, Figure, Ground, Measures, Outcome, Side, measure
-from .._harness.nats_server import free_port
 from .agentbus_workflows import AGENT, host_name
 from .programs import start_child
 from .workflow_client import Start, Work, read_starts

@@ -27,11 +27,11 @@ from pathlib import Path
 import psutil
 
 from agentbus.testing import Cluster
+from harness.postgres import running_postgres
+from harness.slow_disk import SlowDisk
 
 from .._harness.frame import Comparison, Figure, Ground, Measures, Outcome, Side, measure
-from .._harness.postgres import running_postgres
 from .._harness.processes import ROOT, Child
-from .._harness.slow_disk import SlowDisk
 from .programs import start_child
 from .workflow_fleet import SYNC
 

@@ -12,9 +12,9 @@ from statistics import median
 from typing import Any
 
 from agentbus.testing import Cluster
+from harness.postgres import running_postgres
 
 from .._harness.frame import Ground
-from .._harness.postgres import running_postgres
 from .._harness.processes import Child
 from .client import TIMEOUT_S
 from .programs import start_child

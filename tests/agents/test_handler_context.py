@@ -13,8 +13,8 @@ from agentbus import Agent, Context, Node, every, on, on_start, rpc
 from agentbus.errors import ConfigurationError
 from agentbus.messaging._encoding._serialization import PLAIN, Frame, encode_frame, full_name, traceparent
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
+from harness.waiting import until
 from tests.wire import wire
 
 TRACE = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"

@@ -15,7 +15,7 @@ from agentbus.agents._middleware import Handler, Middleware, deadline, dedupe, r
 from agentbus.errors import ConfigurationError, DeadlineExceeded, HandlerFailed, NotConnected, Refused
 from agentbus.messaging._encoding._serialization import PLAIN, Frame, encode_frame, full_name
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.wire import framed, wire
 
 Act = Callable[[str, Context], Coroutine[Any, Any, str]]

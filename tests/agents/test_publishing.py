@@ -12,7 +12,7 @@ from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Context, Node, on
 from agentbus.errors import Closed, DefinitionError, SchemaMismatch, SubjectError
-from bench._harness.waiting import until
+from harness.waiting import until
 
 COUNT = 2000
 NamePart = UninterpretedOption.NamePart  # has required fields

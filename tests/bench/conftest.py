@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from bench._harness import processes
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli import forked
 
 

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from bench._harness.shaped_line import ShapedLine
+from harness.shaped_line import ShapedLine
 
 
 @pytest.mark.parametrize(("size", "minimum_s"), [(1, 0.05), (100_000, 0.35)])

@@ -39,10 +39,10 @@ from agentbus.runtime._jobs._open_bids import HELD, OPEN
 from agentbus.testing import Simulation
 from agentbus.transports._interface import Headers
 from agentbus.transports.memory._transport import MemoryTransport
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
 from examples.couriers.v1.couriers_pb2 import Delivery, Receipt
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.virtual_loop import run_virtually
 from tests.wire import DEFAULT, Wire, wire
 

@@ -18,7 +18,7 @@ from agentbus.errors import DeadlineExceeded, NoBids, NoResponders, SchemaMismat
 from agentbus.membership import Membership, local
 from agentbus.messaging._encoding._serialization import PLAIN, Frame, decode_frame, encode_frame
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.wire import DEFAULT, wire
 
 from .cabs import Cab, Ride, Tour, Trip

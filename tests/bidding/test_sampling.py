@@ -11,7 +11,7 @@ from agentbus.bidding._award_rules import Bid
 from agentbus.bidding._contract_net import CallAgain
 from agentbus.bidding._sampling import REDISCOVERY_S, BidderPool, SampledOffer
 from agentbus.errors import ConfigurationError
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 
 from .cabs import Ride, Trip
 from .farm import Chore, on_a_farm

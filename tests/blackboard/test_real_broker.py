@@ -12,8 +12,8 @@ from agentbus import Node
 from agentbus.blackboard import Blackboard, local
 from agentbus.membership import Membership
 from agentbus.membership import local as members
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import python
 
 from .team import TEAM, Courier, same

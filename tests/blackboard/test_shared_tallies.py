@@ -10,8 +10,8 @@ from agentbus.errors import StorageFailed
 from agentbus.membership import Membership
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.realm_servers import World
+from harness.waiting import until
 
 CONFIG = BlackboardConfig(max_entries=2)
 """Has room for 64 tallies, so that 16 writers of two counters crowd a board."""

@@ -1,7 +1,7 @@
 import pytest
 
 from agentbus.chain import Chain
-from bench._harness.local_chain import local_chain
+from harness.local_chain import local_chain
 
 
 @pytest.fixture(scope="package")

@@ -11,8 +11,8 @@ from agentbus.chain._client import DeployedContract
 from agentbus.cli import main
 from agentbus.errors import AgentBusError, ChainFailed, ChainUnavailable, LedgerInvalid
 from agentbus.ledger import Ed25519, Key, Reader
-from bench._harness.local_chain import add_records, ledger_in, write_log
-from bench._harness.waiting import until
+from harness.local_chain import add_records, ledger_in, write_log
+from harness.waiting import until
 from tests.runtime.test_dead_tasks import fail_once
 
 pytestmark = pytest.mark.slow

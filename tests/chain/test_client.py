@@ -13,7 +13,7 @@ from agentbus.chain import Chain, _client
 from agentbus.chain._client import DeployedContract
 from agentbus.cli import main
 from agentbus.errors import ChainFailed, ChainUnavailable, ConfigurationError
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.cli.commands import ROOT, finish, start
 
 from .compile import CONTRACTS

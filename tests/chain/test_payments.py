@@ -16,8 +16,8 @@ from agentbus.chain._payment_channels import TabsContract, _id, _release
 from agentbus.cli import main
 from agentbus.errors import AgentBusError, Busy, ChainFailed, ChainUnavailable, ConfigurationError, DeadlineExceeded
 from agentbus.hire import Outcome, Payment, Provider, _job_runner, _seller, _tab, compute, hire, listings, priced
-from bench._harness.folders import copy_folder
-from bench._harness.waiting import until
+from harness.folders import copy_folder
+from harness.waiting import until
 
 
 class Echo(Message, package="tests.chain"):

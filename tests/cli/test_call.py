@@ -18,9 +18,9 @@ from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import ROOT, Ended, agentbus, end, finish, line, running
 from tests.cli.world import Echo, Thermostat
 from tests.virtual_loop import run_virtually

@@ -3,8 +3,8 @@
 import pytest
 
 from agentbus import Context, Node, on
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.entities.singletons.test_upgrades import release
 from tests.runtime.singletons.journal import Journal, alternate
 from tests.runtime.singletons.till import Booked, Fare, PlainTill, Till, booked, pay

@@ -15,8 +15,8 @@ from agentbus.storage import Bucket
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports._stream_specs import StreamSpec
-from bench._harness.realm_servers import Worker
-from bench._harness.waiting import until
+from harness.realm_servers import Worker
+from harness.waiting import until
 from tests.cli.commands import agentbus
 
 

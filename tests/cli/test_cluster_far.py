@@ -10,7 +10,7 @@ from agentbus import Node
 from agentbus._concurrency._tasks import background
 from agentbus.testing import Cluster
 from agentbus.testing._route_relays import RouteRelays
-from bench._harness.realm_servers import Worker
+from harness.realm_servers import Worker
 from tests.cli.test_cluster import report
 
 

@@ -16,10 +16,10 @@ from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._server_push_and_drift import OPERATOR_NODE, connect_as
 from agentbus.security.realm._site_folders import make_hub
 from agentbus.transports.nats._connection import SILENT_PINGS
-from bench._harness.machine_fleet import Fleet, eventually, now
-from bench._harness.nats_server import free_cluster_port, free_port
-from bench._harness.shaped_line import ShapedLine
-from bench._harness.waiting import until
+from harness.machine_fleet import Fleet, eventually, now
+from harness.nats_server import free_cluster_port, free_port
+from harness.shaped_line import ShapedLine
+from harness.waiting import until
 from tests.cli import forked
 from tests.cli.commands import agentbus, environment
 from tests.cli.connecting_commands import (

@@ -15,8 +15,8 @@ from agentbus import Node
 from agentbus.content._cid import Cid
 from agentbus.security import Identity
 from agentbus.security.sealing import GroupKeeper
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
+from harness.nats_server import NatsServer
+from harness.realm_servers import World
 from tests.cli.commands import end, line, running
 from tests.cli.test_content import ABSENT, Shell
 from tests.security.realm.conftest import world, worlds

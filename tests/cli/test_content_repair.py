@@ -14,7 +14,7 @@ from agentbus.content._add import keep
 from agentbus.content.replicas._replica_store import COPIES
 from agentbus.content.store import BlockStore
 from agentbus.errors import ContentFailed
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli.test_content import Shell
 from tests.content.trees import make
 

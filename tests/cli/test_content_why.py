@@ -15,7 +15,7 @@ from agentbus import Node
 from agentbus.content._cid import Cid
 from agentbus.security import Identity
 from agentbus.security.sealing import GroupKeeper
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.cli.test_content import Shell
 from tests.content.trees import make
 from tests.security.realm.conftest import world, worlds

@@ -12,9 +12,9 @@ from agentbus import Agent, Context, Message, Node, on
 from agentbus.declared._class_parser import number_of
 from agentbus.errors import ConfigurationError
 from agentbus.transport import StreamLimits
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.realm_servers import World
+from harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.declared.test_changed_types import declare
 from tests.entities.expired_letter import expired_letter

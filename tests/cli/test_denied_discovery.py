@@ -8,7 +8,7 @@ import pytest
 from agentbus import Node
 from agentbus.cli.commands._checkpoint import _check_stopped
 from agentbus.errors import Unauthorized
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli.commands import agentbus
 from tests.runtime.test_dead_tasks import Counter
 

@@ -7,7 +7,7 @@ import json
 from agentbus import Node
 from agentbus._inspection._discovery import Census, StatisticsCensus, gaps, read_services
 from agentbus.transports import open_transport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli.commands import agentbus
 from tests.cli.world import Echo
 

@@ -15,10 +15,10 @@ from agentbus import Agent, Node, __version__
 from agentbus.security.realm import _account_jwts as account_jwts
 from agentbus.security.realm import _permissions as separation
 from agentbus.security.realm._operator_records import undelivered
-from bench._harness.folders import map_files
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
-from bench._harness.waiting import poll_until
+from harness.folders import map_files
+from harness.nats_server import NatsServer
+from harness.realm_servers import World
+from harness.waiting import poll_until
 from tests.cli import forked
 from tests.cli.commands import ROOT
 

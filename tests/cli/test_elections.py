@@ -13,8 +13,8 @@ from agentbus.transports._stream_specs import StreamSpec
 from agentbus.transports.nats import _api_calls
 from agentbus.transports.nats._api_calls import allow_for_election, call_jetstream, list_all
 from agentbus.transports.nats._jetstream import NO_LEADER, ApiError
-from bench._harness.realm_servers import Worker
-from bench._harness.waiting import poll_until
+from harness.realm_servers import Worker
+from harness.waiting import poll_until
 from tests.cli.commands import DEADLINE_S, agentbus
 
 ELECTED = "Self is new JetStream cluster metadata leader"

@@ -10,8 +10,8 @@ import pytest
 from agentbus import Node
 from agentbus.security import Identity
 from agentbus.security._enrolment_renewal import NewcomerEvidence
-from bench._harness.machine_fleet import Fleet, eventually
-from bench._harness.nats_server import NatsServer
+from harness.machine_fleet import Fleet, eventually
+from harness.nats_server import NatsServer
 from tests.entities.archive import Archive, bucket_of, data, fill
 from tests.entities.journal import Journal, lines, note, status
 

@@ -5,8 +5,8 @@ import pytest
 from agentbus import Backoff, Context, Message, Node, on, rpc
 from agentbus.entities import Entity
 from agentbus.storage import CheckpointedAgent
-from bench._harness.machine_fleet import eventually
-from bench._harness.nats_server import NatsServer
+from harness.machine_fleet import eventually
+from harness.nats_server import NatsServer
 
 from .commands import agentbus
 from .test_entity import failure, records

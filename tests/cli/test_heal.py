@@ -12,8 +12,8 @@ from agentbus.healing import Healer, HealingConfig
 from agentbus.healing._codec import HealingAction
 from agentbus.membership import Membership, local
 from agentbus.messaging._encoding._serialization import PLAIN, SEALED, full_name
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import agentbus, line, running
 
 

@@ -22,7 +22,7 @@ from agentbus.security.realm._certificates import hosts_of
 from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._registry_file import read_books
 from agentbus.transports.nats import NatsTransport
-from bench._harness.nats_server import free_cluster_port
+from harness.nats_server import free_cluster_port
 
 
 @pytest.fixture(autouse=True)

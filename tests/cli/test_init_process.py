@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 import psutil
 import pytest
 
-from bench._harness.nats_server import free_port
+from harness.nats_server import free_port
 from tests.cli.commands import environment, finish, line, line_with
 
 pytestmark = pytest.mark.slow

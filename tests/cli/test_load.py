@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from agentbus import Agent, Backoff, Context, Node, Refused, on, rpc
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import Ended, agentbus, end, finish, line_with, running
 
 TYPES = ("--import", "examples.climate.v1.climate_pb2")

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from agentbus import Agent, Node, Refused, cooperative
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.bidding.cabs import Cab, Tour, Trip
 from tests.cli.commands import agentbus, finish, running
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from agentbus import Agent, Context, Node, on, rpc
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import Ended, agentbus
 
 pytestmark = pytest.mark.slow

@@ -16,7 +16,7 @@ from agentbus.errors import StorageFailed
 from agentbus.testing import Cluster
 from agentbus.transports._stream_specs import StreamSpec
 from agentbus.transports.nats._api_calls import call_jetstream
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 from tests.cli.commands import DEADLINE_S
 
 SERVERS = tuple(f"server-{index}" for index in range(3))

@@ -9,8 +9,8 @@ import pytest
 
 from agentbus import Node
 from agentbus.membership import Membership, local
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.cli.world import Thermostat
 

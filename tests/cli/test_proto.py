@@ -14,7 +14,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from agentbus import Node
 from agentbus.cli._types import _protoc as protoc
 from agentbus.errors import AgentNotFound, ConfigurationError
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli.commands import agentbus, environment
 from tests.cli.world import Thermostat
 

@@ -18,9 +18,9 @@ from agentbus.cli.commands._ps import duration, fitted
 from agentbus.testing import Cluster
 from agentbus.transports import open_transport
 from agentbus.transports.nats._snapshots import call
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import DEADLINE_S, agentbus, end, environment, line, running
 from tests.cli.world import Courier, Echo, Thermostat
 

@@ -14,8 +14,8 @@ from agentbus.cli.commands._doctor import _connection_options
 from agentbus.errors import StorageFailed, StorageFull
 from agentbus.messaging._sites._site_placement import locate
 from agentbus.transports._stream_size import lend_room
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import poll_until
+from harness.site_network import SiteNetwork
+from harness.waiting import poll_until
 
 from .commands import agentbus
 

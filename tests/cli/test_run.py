@@ -12,8 +12,8 @@ import pytest
 from agentbus import Node
 from agentbus.cli.commands import _run as run
 from agentbus.runtime._node import DRAIN_S
-from bench._harness.nats_server import NatsServer
 from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
+from harness.nats_server import NatsServer
 from tests.cli.commands import agentbus, end, line, line_with, python, running
 
 MEMORY = ("--url", "memory://")

@@ -19,7 +19,7 @@ from agentbus.cli.commands._run import _healing_of
 from agentbus.errors import RequestFailed, Unauthorized
 from agentbus.healing import Healer
 from agentbus.membership import Membership
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.cli.workers import WAIT_S, command
 from tests.security.realm.conftest import world, worlds

@@ -18,7 +18,7 @@ from agentbus.errors import ConfigurationError
 from agentbus.observability._log_setup import StandardError
 from agentbus.observability._loggers import get_logger
 from agentbus.security import Identity, KeyPair
-from bench._harness.nats_server import free_port
+from harness.nats_server import free_port
 from tests.votes.city import CHARTER
 
 from .commands import agentbus

@@ -10,7 +10,7 @@ from agentbus._lowlevel.turns import OwnerSpeaker, submit_request
 from agentbus.entities import read_timeline
 from agentbus.errors import Unauthorized
 from agentbus.users import User
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 from tests.cli.commands import agentbus
 from tests.entities.test_timelines import Orders, Paid
 from tests.security.realm.conftest import world, worlds  # noqa: F401

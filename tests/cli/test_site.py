@@ -20,7 +20,7 @@ from agentbus.security.realm import Layout, RealmFolder, create
 from agentbus.security.realm._jwt import decode, revocations
 from agentbus.security.realm._server_config import as_hub
 from agentbus.security.realm._site_folders import make_hub, remove_site, write_site
-from bench._harness.nats_server import free_port
+from harness.nats_server import free_port
 
 NOW_S = 1_800_000_000
 NORTH = {

@@ -9,7 +9,7 @@ from agentbus.errors import Unauthorized
 from agentbus.messaging._sites._config_syntax import config_text, parse_config
 from agentbus.transports.nats._local_passwords import find_passwords, password_file, store_password
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.site_network import PATIENCE_S, SiteNetwork
+from harness.site_network import PATIENCE_S, SiteNetwork
 
 
 @pytest.fixture(autouse=True)

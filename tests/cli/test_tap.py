@@ -17,8 +17,8 @@ from agentbus.cli._types._message_decoding import open_body, type_in
 from agentbus.cli._types._message_type_registry import KnownTypes, load_types
 from agentbus.declared._type_description_replies import DESCRIBE, TypeDescriptions
 from agentbus.messaging._encoding._serialization import PLAIN, Frame, encode_frame
-from bench._harness.nats_server import NatsServer
 from examples.climate.v1.climate_pb2 import Alarm, Reading
+from harness.nats_server import NatsServer
 from tests.cli.commands import ROOT, agentbus, end, finish, line, line_with, running
 from tests.cli.world import Echo
 

@@ -3,7 +3,7 @@
 import pytest
 
 from agentbus import HandlerFailed, Node
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 from tests.cli.commands import agentbus
 from tests.security.realm.conftest import world, worlds  # noqa: F401
 from tests.storage.turns.banking import Bank, Payout, office

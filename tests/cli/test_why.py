@@ -21,10 +21,10 @@ from agentbus.cli.commands._why._job_decisions import read_decisions
 from agentbus.conversations import Ask, Call, Model, Part, tool
 from agentbus.errors import NoBids, Refused
 from agentbus.ledger import Folder, Ledger
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import Worlds
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.nats_server import NatsServer
+from harness.realm_servers import Worlds
+from harness.waiting import until
 from tests.cli.commands import agentbus, environment, finish, start
 from tests.cli.world import Courier
 from tests.ledger.logs import LOG

@@ -21,7 +21,7 @@ from agentbus.detection import Detection
 from agentbus.ledger import Ledger
 from agentbus.storage.checkpoints import CheckpointedAgent
 from agentbus.storage.leases import Holder
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.cli.workers import WAIT_S, command, fetch
 

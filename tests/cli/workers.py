@@ -10,7 +10,7 @@ import subprocess
 from contextlib import asynccontextmanager, suppress
 from urllib.request import ProxyHandler, Request, build_opener
 
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.cli.commands import environment, start
 
 WAIT_S = 120.0

@@ -9,7 +9,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.content._cid import RAW, Cid, cid_of
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.content.store.blocks import damage
 
 DATA = Random(1).randbytes(3 << 20)

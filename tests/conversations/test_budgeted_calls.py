@@ -9,7 +9,7 @@ from agentbus.conversations import Ask, Budget, Model, Part, Usage, declare
 from agentbus.conversations.budgets import Tills, list_budgets
 from agentbus.conversations.models._scripted_server import Chunk, ScriptedServer
 from agentbus.errors import AnswerCutOff, BudgetExceeded, ConfigurationError, ModelRefused
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .sharing.world import Clerk
 from .world import chatting, in_order, refusal

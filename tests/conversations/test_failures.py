@@ -14,7 +14,7 @@ from agentbus.conversations.sessions import read_session
 from agentbus.conversations.sessions._history_trimming import NO_RESULT
 from agentbus.errors import AnswerBroken, AnswerCutOff, AnswerFiltered, ModelRefused, ModelUnavailable
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .world import OUTAGE, call, chatting, in_order, refusal
 

@@ -18,7 +18,7 @@ from agentbus.data._codec import AlleleAnswer, AskAllele, DataOffer, DescribeDat
 from agentbus.data._vcf import Allele, read_vcf
 from agentbus.errors import ConfigurationError
 from agentbus.tables import BadInput
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli.commands import end, line, running
 
 ASKED = {"assemblyId": "GRCh37", "referenceName": "2", "start": 99, "referenceBases": "C", "alternateBases": "A"}

@@ -14,7 +14,7 @@ from agentbus.errors import AgentBusError, AgentStopped, Busy, ConfigurationErro
 from agentbus.storage.leases import _name_lease
 from agentbus.storage.leases._leader_election import open_election_bucket
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .owners import PATIENTS, terms
 

@@ -17,7 +17,7 @@ from agentbus.data._noise import margin_factor, scales
 from agentbus.data._owner_folder import read_records
 from agentbus.data._questions import TableQuery, written
 from agentbus.errors import AgentStopped, BudgetExceeded, ConfigurationError, StorageFailed
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .owners import COLUMNS, EXACT, asker, owner, table_owner, terms
 

@@ -15,7 +15,7 @@ from agentbus.errors import SchemaMismatch
 from agentbus.security import KeyPair
 from agentbus.security.sealing import seal, unseal
 from agentbus.testing import Simulation
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 from .changes import HARMFUL, HARMLESS, Change, harmful, harmless
 

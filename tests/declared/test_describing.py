@@ -10,7 +10,7 @@ from agentbus import Agent, Context, Message, Node, every, on, rpc
 from agentbus.declared._type_description_replies import DESCRIBE, DescribeTypes, TypeDescriptions
 from agentbus.messaging._encoding._serialization import parse_json
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 class Ask(Message, package="office"):

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from agentbus.demos._child_processes import ChildProcesses, MemberFailed
-from bench._harness.folders import is_stopped
+from harness.folders import is_stopped
 from tests.examples.programs import ROOT, until
 from tests.transports.server_world import alive as is_running
 

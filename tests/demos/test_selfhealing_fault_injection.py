@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 from agentbus.demos.selfhealing._fault_injection import HOST, Relay
-from bench._harness.nats_server import free_port
+from harness.nats_server import free_port
 
 Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 

@@ -16,8 +16,8 @@ from agentbus import Node
 from agentbus.demos.shuttle._cli_options import parse
 from agentbus.demos.shuttle._runner import Viewer
 from agentbus.demos.shuttle.v1.shuttle_pb2 import Ledger, LedgerRequest
-from bench._harness.folders import paths_in
-from bench._harness.nats_server import NatsServer
+from harness.folders import paths_in
+from harness.nats_server import NatsServer
 from tests.examples.programs import Done, finish, processes_with, run, start, until
 
 DEMO = "agentbus.demos.shuttle"

@@ -12,8 +12,8 @@ from agentbus import Node, PeerId
 from agentbus.detection import Detection, quorum_of
 from agentbus.faults import FALSE_ACCUSER, Fault
 from agentbus.membership import Membership, local
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 from .fleet import LYING, Ear, Truth
 

@@ -18,8 +18,8 @@ from pathlib import Path
 import pytest
 
 from agentbus.security.realm._machine_files import MachineFile
-from bench._harness.nats_server import free_cluster_port
 from bench.machines.manual import OPERATOR, PAGE, ROOT, Step, steps
+from harness.nats_server import free_cluster_port
 from tests.cli import forked
 
 NETWORK = "127.{}.{}".format(*random.SystemRandom().sample(range(1, 255), 2))

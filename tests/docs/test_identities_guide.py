@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from bench._harness.nats_server import free_cluster_port
+from harness.nats_server import free_cluster_port
 from tests.cli import forked
 
 ROOT = Path(__file__).parents[2]

@@ -30,8 +30,8 @@ from agentbus import (
 from agentbus._support._subjects import matches
 from agentbus.runtime._lifecycle import _duplicate_agent_detection
 from agentbus.storage import Bucket, Put
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 from ..cli.tabs import Tabs, balance, charge
 from ..security.realm.test_one_key_agents import Sale, Till, Total

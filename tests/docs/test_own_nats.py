@@ -21,8 +21,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Node, on
 from agentbus.security.realm._certificates import authority, server_certificate
-from bench._harness.nats_server import binary, free_cluster_port
-from bench._harness.waiting import until
+from harness.nats_server import binary, free_cluster_port
+from harness.waiting import until
 
 PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "own-nats.md").read_text()
 NETWORK = "127.{}.{}".format(*random.SystemRandom().sample(range(1, 255), 2))

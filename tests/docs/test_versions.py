@@ -11,7 +11,7 @@ from agentbus import __version__
 from bench._harness.checkout import RELEASES
 
 ROOT = Path(__file__).parents[2]
-FOLDERS = ("agentbus", "bench", "docs", "examples")
+FOLDERS = ("agentbus", "bench", "docs", "examples", "harness")
 CONTRIBUTING = ROOT / "CONTRIBUTING.md"
 FENCE = re.compile(r"^ *```.*?^ *```$", re.MULTILINE | re.DOTALL)
 HASH = re.compile(r"(?<![\w-])(?=\d*[a-f])(?=[a-f]*\d)[0-9a-f]{7,40}\b")

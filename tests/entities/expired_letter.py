@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 from agentbus import Agent, Node, on
 from agentbus.messaging._durable import _receipt_expiry
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .journal import Journal, Ring, lines
 

@@ -10,8 +10,8 @@ from agentbus.entities._compaction import Compactor
 from agentbus.entities._model import entry_key
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import poll_until
+from harness.nats_server import NatsServer
+from harness.waiting import poll_until
 
 
 class Cart(Message, package="tests.compaction"):

@@ -6,7 +6,7 @@ from agentbus import Node
 from agentbus.entities import _changes
 from agentbus.errors import StorageFailed
 from agentbus.testing import Cluster
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 from tests.rare_moments import HeldCall, was_logged
 from tests.security.realm.conftest import worlds  # noqa: F401
 

@@ -9,7 +9,7 @@ from agentbus._support._storage_defaults import default
 from agentbus.errors import Busy, Unauthorized
 from agentbus.messaging._durable._restore_marks import with_mark
 from agentbus.testing import Cluster
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 from tests.entities.journal import Journal, lines, note, published, status
 from tests.entities.test_receipts import Counter, count
 from tests.security.realm.conftest import worlds  # noqa: F401

@@ -8,9 +8,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bench._harness.nats_server import NatsServer
 from examples.banks.__main__ import main
 from examples.banks.payments import BANKS, generate
+from harness.nats_server import NatsServer
 
 
 def test_payments_come_from_their_seed() -> None:

@@ -19,7 +19,6 @@ from agentbus.market._agreement_codec import encode
 from agentbus.market.agreements import Acceptance, AgreementState, Contest, Demand, Usage
 from agentbus.market.escrow import HoldState
 from agentbus.wire.v1 import market_pb2 as words
-from bench._harness.nats_server import NatsServer
 from examples.compute import arbiter, provider
 from examples.compute.__main__ import document, main
 from examples.compute.arbiter import Arbiter
@@ -28,6 +27,7 @@ from examples.compute.cast import ARBITER, BANK, BUYERS, LEDGER, PROVIDERS, UNIT
 from examples.compute.market import REALM, Market, Story, live
 from examples.compute.primes import BLOCK, answers, asked, chance, count, described, evidence, exact_chance, made_up
 from examples.compute.v1.compute_pb2 import Decline, RatingReply, RatingRequest, TrustReply, TrustRequest
+from harness.nats_server import NatsServer
 from tests.virtual_loop import run_virtually
 
 HERE = "memory://compute-tests"

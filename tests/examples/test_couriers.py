@@ -11,12 +11,12 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench._harness.nats_server import NatsServer
 from examples.couriers.__main__ import main
 from examples.couriers.casts import Cast, casts
 from examples.couriers.day import Day, live
 from examples.couriers.optimum import best_welfare, least_cost
 from examples.couriers.town import JOBS, LIMIT, costs, orders, riders
+from harness.nats_server import NatsServer
 
 CASTS = {cast.title: cast for cast in casts()}
 

@@ -16,7 +16,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus import Agent, Context, Node, Refused, on
-from bench._harness.nats_server import NatsServer
 from examples.energy.__main__ import main
 from examples.energy.auctioneer import Auctioneer
 from examples.energy.books import FEED_IN, RETAIL, Deal, Unbalanced, closed
@@ -25,6 +24,7 @@ from examples.energy.house import Battery, House, street
 from examples.energy.household import AUCTIONEER, ROUNDS, Household
 from examples.energy.sky import HOURS, STEPS, habit, sunshine
 from examples.energy.v1.energy_pb2 import Cleared, Filled, JoinReply, JoinRequest, Order, Turn
+from harness.nats_server import NatsServer
 from tests.virtual_loop import VirtualLoop, run_virtually
 
 TOWN = "memory://energy-tests"

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.examples.programs import ROOT, Done, environment, run
 
 HELLO = "Hello, world! I am greeter, you are visitor."

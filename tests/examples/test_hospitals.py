@@ -8,9 +8,9 @@ from xml.etree import ElementTree
 import numpy as np
 import pytest
 
-from bench._harness.nats_server import NatsServer
 from examples.hospitals.__main__ import main
 from examples.hospitals.records import CLINICS, PUBLISHED, TESTS, deal, records
+from harness.nats_server import NatsServer
 
 
 def test_each_case_is_with_one_clinic() -> None:

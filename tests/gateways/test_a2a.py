@@ -33,7 +33,7 @@ from agentbus.security.approvals import (
     signed_answer,
 )
 from agentbus.testing import Simulation
-from bench._harness.realm_servers import World as RealmWorld
+from harness.realm_servers import World as RealmWorld
 
 State = a2a.TaskState
 APPROVER = KeyPair(b"a" * 32)

@@ -18,7 +18,7 @@ from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.gateways import Gateway, _clients
 from agentbus.gateways._clients_file import add_client, hash_of, parse_clients, read_text
 from agentbus.security.approvals import Approvals
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 
 from .shop import APPROVER, Shop, Stall, bearer, events, mcp_client, served
 

@@ -12,7 +12,7 @@ from agentbus.market.escrow import EscrowLedger
 from agentbus.market.escrow._writer import EscrowWriter
 from agentbus.security import KeyPair
 from agentbus.security.approvals import Approvals
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.runtime.test_dead_tasks import fail_once
 
 

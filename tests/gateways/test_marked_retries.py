@@ -6,7 +6,7 @@ import pytest
 
 from agentbus.gateways import _catalog
 from agentbus.gateways._clients_file import add_client
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .desk import Clerk, office
 from .shop import bearer

@@ -13,7 +13,7 @@ from agentbus._turns._journal_store import JournalStore
 from agentbus.conversations import Ask, Part
 from agentbus.gateways._clients_file import add_client
 from agentbus.storage.turns import TurnNotFound
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .desk import Clerk, office
 from .shop import bearer

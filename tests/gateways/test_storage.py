@@ -16,7 +16,7 @@ from agentbus.gateways._clients_file import add_client
 from agentbus.gateways._store import GatewayStore
 from agentbus.security.realm import _permissions
 from agentbus.storage import Bucket
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.cli.commands import agentbus
 
 from .desk import PNG, Clerk, Door, office

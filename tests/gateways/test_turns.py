@@ -14,8 +14,8 @@ from agentbus.gateways import Gateway
 from agentbus.gateways._clients_file import add_client
 from agentbus.security import Identity, KeyPair
 from agentbus.security.realm import Wanted
-from bench._harness.realm_servers import World
-from bench._harness.waiting import poll_until
+from harness.realm_servers import World
+from harness.waiting import poll_until
 from tests.storage.turns.documents import Classifier, Document, Documents
 
 from .desk import office

@@ -18,7 +18,7 @@ from agentbus.security import Identity, KeyPair
 from agentbus.security.approvals import Approvals
 from agentbus.security.realm import Wanted
 from agentbus.users import User
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.cli.commands import agentbus
 
 from .desk import ROUTES, Clerk

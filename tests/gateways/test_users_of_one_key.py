@@ -17,7 +17,7 @@ from agentbus.gateways._clients_file import add_client, parse_clients
 from agentbus.security import Identity, KeyPair
 from agentbus.security.realm import Wanted
 from agentbus.users import User
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 
 from .desk import ROUTES, Desk, Door, office
 from .shop import bearer

@@ -26,8 +26,8 @@ from agentbus.healing._model import (
 from agentbus.healing._service import _can_store
 from agentbus.membership import Membership, lan, local
 from agentbus.testing import Cluster, Simulation
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 from .fleet import Roll
 from .test_machine import NODES, machine, trouble

@@ -27,7 +27,7 @@ from agentbus.runtime._causality_queries import (
     read,
     written,
 )
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.wire import wire
 
 NODE = 1_870_000_000_000_000_000

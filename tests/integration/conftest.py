@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 
 @pytest.fixture

@@ -19,8 +19,8 @@ from agentbus.messaging._encoding._serialization import PLAIN, Frame, decode_fra
 from agentbus.messaging._pipeline import _causality_log
 from agentbus.transports._interface import Headers
 from agentbus.wire.v1.frame_pb2 import Frame as WireFrame
-from bench._harness.waiting import turns, until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.waiting import turns, until
 
 from ..left_over import deadlines_left
 from ..wire import framed, wire

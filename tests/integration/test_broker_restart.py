@@ -8,9 +8,9 @@ from collections import Counter
 import pytest
 
 from agentbus import Agent, AgentBusError, Context, Node, StreamLimits, on, rpc
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.integration.conftest import restarted
 
 pytestmark = pytest.mark.slow

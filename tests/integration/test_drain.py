@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from agentbus import AgentBusError, Node
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Alarm, TargetReply, TargetRequest
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 pytestmark = pytest.mark.slow
 

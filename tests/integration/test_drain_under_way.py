@@ -10,7 +10,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Context, Node, on
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 
 class Heard(Agent):

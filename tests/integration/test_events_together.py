@@ -11,8 +11,8 @@ from agentbus import Agent, AgentBusError, Context, Node, on_stop
 from agentbus.errors import Closed
 from agentbus.messaging._encoding._serialization import Frame, decode_frame
 from agentbus.transports._interface import StoredMessage
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.integration.conftest import restarted
 
 LANES = 50

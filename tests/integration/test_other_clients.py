@@ -20,9 +20,9 @@ from agentbus import Agent, Backoff, Context, Node, Refused, Supervision, on, rp
 from agentbus.errors import Busy, SchemaMismatch
 from agentbus.observability._counters import Counters
 from agentbus.transports._interface import Headers
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 from ..virtual_loop import run_virtually
 from ..wire import Wire, framed, wire

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Context, Node, NoResponders, Refused, TooFewReplies, every, on, on_start, rpc
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
+from harness.waiting import until
 
 
 class Thermostat(Agent):

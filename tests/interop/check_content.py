@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from agentbus import Node
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli.conftest import realm, server
 from tests.cli.test_content import Shell
 from tests.content.trees import Symlink, make

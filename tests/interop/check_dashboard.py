@@ -24,7 +24,7 @@ from agentbus.bidding._job_records import JobRecords
 from agentbus.cli.commands._dashboard import _approval_options
 from agentbus.messaging._durable._realm_event_history import HistoryWriter
 from agentbus.monitoring._dashboard import Dashboard
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.monitoring.dashboard.couriers import couriers, offer, trade
 from tests.monitoring.dashboard.shop import fail, troubled_shop
 

@@ -10,7 +10,7 @@ from playwright.async_api import expect
 
 from agentbus import Node
 from agentbus.monitoring._dashboard import Dashboard
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.monitoring.dashboard.orders import SECRET, Accounts, Checkout, Mailer, confirm_orders, pay, sell
 
 from .check_dashboard import HOSTILE, browser_page, check_view, confirm, follow, server  # noqa: F401 - fixture

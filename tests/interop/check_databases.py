@@ -15,9 +15,9 @@ import sqlalchemy
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from bench import database_outage
-from bench._harness.nats_server import free_port
-from bench._harness.postgres import running_postgres
-from bench._harness.waiting import until
+from harness.nats_server import free_port
+from harness.postgres import running_postgres
+from harness.waiting import until
 from tests.support.failure_kinds import BUG, OUTAGE, raises_kind, raises_mistake
 
 

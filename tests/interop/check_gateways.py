@@ -19,8 +19,8 @@ from mcp.client.streamable_http import streamable_http_client
 from agentbus import Node
 from agentbus.gateways import Gateway, _responses
 from agentbus.gateways._clients_file import add_client
-from bench._harness.nats_server import free_port
-from bench._harness.nginx import nginx
+from harness.nats_server import free_port
+from harness.nginx import nginx
 from tests.gateways.desk import office
 from tests.gateways.shop import bearer, mcp_client, served
 from tests.gateways.test_responses_api import Reader

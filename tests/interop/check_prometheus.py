@@ -17,10 +17,10 @@ from agentbus import HandlerFailed, Node
 from agentbus._inspection._problem_definitions import DEFINITIONS
 from agentbus.monitoring import Monitor
 from agentbus.testing import Cluster
-from bench._harness.nats_server import free_port
-from bench._harness.waiting import poll_until
 from bench.incidents.shop import Billing, Order
 from bench.incidents.watch import Watch
+from harness.nats_server import free_port
+from harness.waiting import poll_until
 from tests.cli.tabs import Tabs
 from tests.monitoring.shop import Assistant, Clerk, Library, Packer, chat, get
 

@@ -13,7 +13,7 @@ import stripe
 from agentbus._support._failure_classification import classify
 from agentbus._support._repeatable_errors import never_began
 from agentbus._support._unknown_outcomes import may_have_had_effect
-from bench._harness.nats_server import free_port
+from harness.nats_server import free_port
 from tests.support.failure_kinds import BUG, OUTAGE, raises_kind, raises_mistake
 
 NO_PROXY = [("grpc.enable_http_proxy", 0)]

@@ -22,11 +22,11 @@ from agentbus.security import Credentials, Identity
 from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.storage import Bucket
-from bench._harness.machine_fleet import Fleet
-from bench._harness.nats_server import binary, free_cluster_port, free_port
-from bench._harness.site_network import PatientNode, SiteNetwork
-from bench._harness.waiting import poll_until
 from bench.sites import Books, Outage, Sale, outage, sell
+from harness.machine_fleet import Fleet
+from harness.nats_server import binary, free_cluster_port, free_port
+from harness.site_network import PatientNode, SiteNetwork
+from harness.waiting import poll_until
 from tests.entities.journal import Journal, lines, note, published
 
 DAY_S = 86400

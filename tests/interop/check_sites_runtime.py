@@ -30,8 +30,8 @@ from agentbus.testing._nats_cluster import free_ports
 from agentbus.transport import StreamLimits
 from agentbus.transports.embedded._guardian_launcher import find_server
 from agentbus.votes import Charter, Clerk, Voter, propose, votes
-from bench._harness.site_network import PatientNode, SiteNetwork
-from bench._harness.waiting import poll_until
+from harness.site_network import PatientNode, SiteNetwork
+from harness.waiting import poll_until
 from tests.messaging.test_sites import Note, Reader, Writer, copying
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from bench._harness.nats_server import free_cluster_port
+from harness.nats_server import free_cluster_port
 from tests.docs.test_tutorial import wait_for
 from tests.wheel import ROOT, build
 

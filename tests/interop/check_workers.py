@@ -19,7 +19,7 @@ from agentbus.membership import Membership
 from agentbus.monitoring._dashboard import Dashboard
 from agentbus.security import Credentials
 from agentbus.security._signed_frame_format import parsed
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.cli.conftest import server
 from tests.cli.workers import WAIT_S, command, fetch

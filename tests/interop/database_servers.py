@@ -6,7 +6,7 @@ import subprocess
 import time
 from contextlib import suppress
 
-from bench._harness.nats_server import free_port
+from harness.nats_server import free_port
 
 START_S = 120.0
 

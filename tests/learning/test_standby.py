@@ -17,7 +17,7 @@ from agentbus.learning.standby._run_store import RunStore
 from agentbus.membership import Membership
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 def model(value: float, size: int = 4) -> list[Array]:

@@ -11,7 +11,7 @@ import pytest
 from agentbus.errors import Unauthorized
 from agentbus.learning import Federation, drop_run, list_runs, noise
 from agentbus.learning.standby import CoordinatorFailover, Saved
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 
 from .toys import Adds, interrupt
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 
 @pytest.fixture(scope="module")

@@ -10,8 +10,8 @@ import pytest
 
 from agentbus import Node
 from agentbus.membership import Membership, local
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import python
 
 pytestmark = pytest.mark.slow

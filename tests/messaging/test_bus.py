@@ -39,8 +39,8 @@ from agentbus.messaging._ports._port_base import MAX_LANES
 from agentbus.messaging._ports._sending_port import Port
 from agentbus.transports._interface import FrameGuard, Opened, Transport
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from bench._harness.waiting import turns, until
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
+from harness.waiting import turns, until
 from tests.left_over import deadlines_left
 from tests.wire import Wire, framed
 

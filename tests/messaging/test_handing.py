@@ -9,7 +9,7 @@ from agentbus import Agent, Busy, Context, Node, NoResponders, on, rpc
 from agentbus.messaging._encoding._frames import PLAIN, decode_frame
 from agentbus.transports._interface import Headers
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 class Clerk(Agent):

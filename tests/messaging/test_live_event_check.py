@@ -13,8 +13,8 @@ from agentbus.messaging._ports import _live_event_check
 from agentbus.messaging._ports._live_event_check import VALID_S
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
+from harness.nats_server import NatsServer
+from harness.realm_servers import World
 
 REMEDY = r"subscriber archive\.keep receives only durable events\. Publish the event with durable=True"
 

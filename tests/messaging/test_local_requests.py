@@ -16,7 +16,7 @@ from agentbus import Agent, Context, Node, on, rpc
 from agentbus.approvals import Question, Settle
 from agentbus.errors import Closed, NotConnected
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from bench._harness.waiting import turns
+from harness.waiting import turns
 from tests.virtual_loop import run_virtually
 
 MARK: ContextVar[str] = ContextVar("MARK", default="none")

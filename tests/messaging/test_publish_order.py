@@ -9,7 +9,7 @@ from agentbus import Message, Node
 from agentbus.errors import StorageFailed
 from agentbus.messaging._ports import _publish_queue
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 
 class Reading(Message, package="tests.publish_order"):

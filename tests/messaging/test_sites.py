@@ -21,8 +21,8 @@ from agentbus.sharding import Journal, ShardJob
 from agentbus.storage import Bucket, Put
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transport import StreamLimits
-from bench._harness.site_network import PatientNode, SiteNetwork, Uplink
-from bench._harness.waiting import poll_until
+from harness.site_network import PatientNode, SiteNetwork, Uplink
+from harness.waiting import poll_until
 from tests.runtime.singletons.test_stable_ids import Books, Order, Shop
 from tests.runtime.singletons.till import Till, pay
 

@@ -6,8 +6,8 @@ import pytest
 
 from agentbus.messaging._durable._site_setup import set_up_streams
 from agentbus.messaging._sites._site_placement import Placement
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import until
+from harness.site_network import SiteNetwork
+from harness.waiting import until
 from tests.runtime.singletons.till import Fare, PlainTill, pay
 
 

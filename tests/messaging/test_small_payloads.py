@@ -8,8 +8,8 @@ from agentbus import Agent, Context, Node, Supervision, rpc
 from agentbus.errors import HandlerFailed, Refused
 from agentbus.transports._interface import LinkState
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from bench._harness.waiting import until
 from examples.hello.v1.hello_pb2 import HelloReply, HelloRequest
+from harness.waiting import until
 
 
 class Verbose(Agent):

@@ -8,7 +8,7 @@ from google.protobuf.wrappers_pb2 import Int64Value
 from agentbus import Agent, Node, on
 from agentbus.messaging._pipeline._steady_traffic import MAX_ITERATIONS, STREAK
 from agentbus.transports.memory._transport import MemoryBroker
-from bench._harness.waiting import turns, until
+from harness.waiting import turns, until
 
 from .test_bus import ASK, numbers, side
 

@@ -14,9 +14,9 @@ from agentbus.messaging._durable._realm_event_history import error_fields, follo
 from agentbus.observability._counters import Backlog
 from agentbus.security.realm import _permissions
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.realm_servers import World
+from harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.monitoring.shop import Assistant, Clerk, Library, Packer, chat
 

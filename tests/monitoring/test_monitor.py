@@ -10,8 +10,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from agentbus import Agent, Node, on, on_start, rpc
 from agentbus.errors import ConfigurationError
 from agentbus.monitoring import Monitor
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import agentbus, line_with, running
 from tests.monitoring.shop import Assistant, Clerk, Library, Packer, chat, get
 

@@ -14,8 +14,8 @@ from agentbus import Agent, DeadlineExceeded, HandlerFailed, Node, on, rpc
 from agentbus.conversations import Ask, Model, Part
 from agentbus.errors import ConfigurationError
 from agentbus.monitoring import spans
-from bench._harness.nats_server import NatsServer, free_port
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer, free_port
+from harness.waiting import until
 from tests.cli.commands import end, environment, line_with, running
 from tests.monitoring.shop import Accountant, Assistant, Clerk, Courier, Library, Packer, chat, collector
 from tests.virtual_loop import run_virtually

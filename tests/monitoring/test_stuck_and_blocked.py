@@ -13,8 +13,8 @@ from agentbus._inspection._reported_problems import own_frame, with_reports
 from agentbus.runtime import _loop_watchdog
 from agentbus.runtime._discovery_protocol import NodeProblem
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
+from harness.nats_server import NatsServer
+from harness.realm_servers import World
 from tests.cli.commands import agentbus, end, running
 from tests.monitoring.dashboard.test_dashboard import opened, view
 

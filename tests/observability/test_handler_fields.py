@@ -8,7 +8,7 @@ from google.protobuf.wrappers_pb2 import BoolValue, Int64Value, StringValue
 
 from agentbus import Agent, Node, on, on_start, rpc
 from agentbus.observability import configure, log_fields
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .test_log_setup import bare_logging, told, untouched  # noqa: F401 - `untouched` is a fixture
 

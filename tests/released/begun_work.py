@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from agentbus import Agent, AgentBusError, Node, StreamLimits, rpc
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 from tests.runtime.durable_conformance.kinds import (
     ENTITY_EVENT,
     ENTITY_REQUEST,

@@ -17,7 +17,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli.commands import ROOT
 from tests.runtime.repetitions.programs import PAYMENTS
 

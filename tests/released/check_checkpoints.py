@@ -9,8 +9,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Node
 from bench._harness.checkout import RELEASES
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import until
+from harness.site_network import SiteNetwork
+from harness.waiting import until
 
 from . import tills
 from .releases import run_writer, source_of

@@ -21,8 +21,8 @@ from agentbus.ledger import Key
 from agentbus.market import EscrowClient, audit
 from agentbus.storage import Bucket
 from agentbus.votes import Charter, propose, verified_decision
-from bench._harness.local_chain import local_chain
-from bench._harness.nats_server import NatsServer, binary, free_port
+from harness.local_chain import local_chain
+from harness.nats_server import NatsServer, binary, free_port
 
 from . import format3
 from .format3 import Text, command, eventually

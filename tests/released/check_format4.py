@@ -15,7 +15,7 @@ from types import SimpleNamespace
 import pytest
 
 from agentbus import Node
-from bench._harness.nats_server import NatsServer, free_cluster_port
+from harness.nats_server import NatsServer, free_cluster_port
 from tests.cli.commands import agentbus, environment
 
 from . import format4

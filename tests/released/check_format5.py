@@ -16,7 +16,7 @@ from agentbus import Agent, Node, on
 from agentbus.conversations import Part
 from agentbus.errors import ConfigurationError
 from agentbus.market import EscrowClient
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from . import format5
 from .format5 import CHUNKS, KEYS, PROVIDERS, Written, chat, command, gateway, note, read, respond, run_job

@@ -8,8 +8,8 @@ import pytest
 from agentbus import Node
 from agentbus.errors import Refused
 from agentbus.security.approvals import Approvals
-from bench._harness.machine_fleet import eventually
-from bench._harness.waiting import until
+from harness.machine_fleet import eventually
+from harness.waiting import until
 from tests.security.approvals.refunds import outcome
 from tests.security.approvals.world import ANNA, say, waiting
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from agentbus.conversations import Part
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 from . import format7
 from .format5 import WAIT_S, command

@@ -9,8 +9,8 @@ from agentbus import Node
 from agentbus.errors import ConfigurationError
 from agentbus.security import Identity
 from bench._harness.checkout import RELEASES
-from bench._harness.nats_server import free_port
-from bench._harness.waiting import until
+from harness.nats_server import free_port
+from harness.waiting import until
 from tests.cli.commands import ROOT, agentbus, line_with, python
 
 from . import old_shop

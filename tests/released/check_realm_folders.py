@@ -23,8 +23,8 @@ from agentbus.security.enroller import Enroller
 from agentbus.security.enroller._one_time_tokens import read_token
 from agentbus.security.realm import RealmFolder, serve_realm
 from agentbus.storage import Bucket
-from bench._harness.machine_fleet import Fleet, now
-from bench._harness.nats_server import free_port
+from harness.machine_fleet import Fleet, now
+from harness.nats_server import free_port
 from tests.cli.commands import agentbus, end, environment, finish, line, python, start
 from tests.security.realm.test_write_isolation import connected
 from tests.security.realm.write_matrix import with_rollups

@@ -14,9 +14,9 @@ from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._join_token import JoinToken
 from agentbus.storage import Bucket
 from agentbus.transports.nats._snapshots import request
-from bench._harness.machine_fleet import Fleet, eventually
-from bench._harness.nats_server import free_cluster_port, free_port
-from bench._harness.site_network import SiteNetwork
+from harness.machine_fleet import Fleet, eventually
+from harness.nats_server import free_cluster_port, free_port
+from harness.site_network import SiteNetwork
 from tests.cli.commands import end, line, python
 from tests.cli.tabs import Tabs, Takings, balance, charge
 from tests.cli.test_doctor import doctor

@@ -4,7 +4,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.conversations import Part
-from bench._harness.machine_fleet import eventually
+from harness.machine_fleet import eventually
 from tests.cli.commands import ROOT
 from tests.security.approvals.refunds import outcome
 from tests.security.approvals.world import ANNA, say, waiting

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .format5 import command
 

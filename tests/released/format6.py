@@ -15,7 +15,7 @@ from agentbus.conversations import Ask, Model, Part, tool
 from agentbus.entities import Entity, reminder
 from agentbus.errors import HandlerFailed, Refused
 from agentbus.middleware import dedupe
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 from .facts import finish
 from .format5 import WAIT_S, command, office

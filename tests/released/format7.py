@@ -25,7 +25,7 @@ from agentbus.errors import HandlerFailed
 from agentbus.membership import Membership
 from agentbus.security import Identity
 from agentbus.storage import Bucket, CheckpointedAgent
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 from .facts import finish
 from .format5 import WAIT_S, command, office

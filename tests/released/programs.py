@@ -13,7 +13,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 ROOT = Path(__file__).parents[2]
-PRESENT = ("agentbus", "bench", "protos", "tests", ".gitignore", "LICENSE", "pyproject.toml")
+PRESENT = ("agentbus", "bench", "harness", "protos", "tests", ".gitignore", "LICENSE", "pyproject.toml")
 RELEASED = (
     "README.md",
     "docs",
@@ -45,6 +45,8 @@ RUNNERS = {
     TEAM: ["examples/frameworks.py"],
 }
 """Tests, and the files that contain their programs. `programs` adds the other pages and examples."""
+MOVED_HARNESS = re.compile(r"from bench\._harness\.(?=nats_server|waiting)")
+"""The release's tests import these modules from their former package."""
 FENCED = re.compile(r"^ *```.*?^ *```$", re.DOTALL | re.MULTILINE)
 EXAMPLE = re.compile(r"(?:\bexamples\W{1,6}|from \.\.)(\w+)")
 
@@ -65,6 +67,8 @@ def combine(release, folder):
                 shutil.copy(source / path, folder / path)
     # This file only installs the import hook of `examples/_moved.py`. The list of exceptions has that step.
     (folder / "examples" / "__init__.py").write_text("")
+    for test in folder.glob("tests/**/*.py"):
+        test.write_text(MOVED_HARNESS.sub("from harness.", test.read_text("utf-8")), "utf-8")
 
 
 def pages(root):

@@ -10,7 +10,7 @@ from collections import defaultdict
 from agentbus import Message, Node, Refused, StreamLimits, on, rpc
 from agentbus._lowlevel import with_request_id
 from agentbus.entities import Entity
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 from .facts import finish
 

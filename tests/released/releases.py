@@ -12,7 +12,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from agentbus.cli.commands._realm._folder_migration import MigratingFolder
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.cli.commands import ROOT, environment, line_with, python
 
 from .format5 import command

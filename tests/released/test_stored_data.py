@@ -17,8 +17,8 @@ from agentbus.market import EscrowClient, EscrowLedger, audit
 from agentbus.sharding import ShardJob, ShardWorker, collect, local
 from agentbus.storage import Bucket, CheckpointedAgent, Checkpoints
 from agentbus.storage.leases import Holder, Leases
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 REALM = "city"
 JOB = ShardJob(name="sums", shards=2)

@@ -8,7 +8,7 @@ from typing import Any
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Context, Node, rpc
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 class Gate(Agent):

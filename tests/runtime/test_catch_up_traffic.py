@@ -3,10 +3,10 @@
 import pytest
 
 from agentbus import Node
-from bench._harness.nats_server import NatsServer
-from bench._harness.shaped_line import ShapedLine
-from bench._harness.waiting import poll_until
 from bench.slow_lines.agents import EVENTS, READERS, Progress
+from harness.nats_server import NatsServer
+from harness.shaped_line import ShapedLine
+from harness.waiting import poll_until
 
 COUNT = 150
 

@@ -9,8 +9,8 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Context, Node, on
 from agentbus.errors import Busy
-from bench._harness.waiting import turns, until
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
+from harness.waiting import turns, until
 
 from .agents import Gate, Thermostat, say
 

@@ -10,8 +10,8 @@ from decimal import Decimal
 from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Node, every, on, rpc
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
+from harness.waiting import until
 
 customer: ContextVar[object] = ContextVar("customer", default="nobody")
 

@@ -13,8 +13,8 @@ from agentbus import Agent, Context, Node, every, on, rpc
 from agentbus.errors import HandlerFailed
 from agentbus.observability._counters import AgentStatistics, Counters
 from agentbus.runtime._discovery_protocol import AgentInfo, asked, describe, response, subjects
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
+from harness.waiting import until
 from tests.wire import wire
 
 ASK = "default.to.hall.examples-climate-v1-TargetRequest"

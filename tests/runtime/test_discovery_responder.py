@@ -14,7 +14,7 @@ from agentbus._inspection._discovery import StatisticsCensus
 from agentbus._inspection._queries import CommandConnection
 from agentbus.runtime._discovery_service import AT_ONCE, GROUP, GROUP_BYTES, MAX_QUESTIONS, DiscoveryResponder
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 class Idle(Agent):

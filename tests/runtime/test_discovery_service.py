@@ -5,7 +5,7 @@ from __future__ import annotations
 from agentbus import Agent, Context, Node, Supervision, on_start
 from agentbus.errors import AgentStopped
 from agentbus.membership import Membership
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 class Worker(Agent):

@@ -13,8 +13,8 @@ from agentbus.errors import AgentNotFound, Busy, Closed, DeadlineExceeded, Handl
 from agentbus.messaging._encoding._inbound_message import Inbound
 from agentbus.messaging._encoding._serialization import full_name
 from agentbus.testing import Simulation
-from bench._harness.waiting import turns, until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.waiting import turns, until
 from tests.virtual_loop import run_virtually
 from tests.wire import wire
 

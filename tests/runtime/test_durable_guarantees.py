@@ -16,7 +16,7 @@ from agentbus.messaging._durable._event_pages import PAGES
 from agentbus.messaging._durable._retry_policy import decode_page
 from agentbus.testing import Simulation
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from bench._harness.waiting import until
+from harness.waiting import until
 
 HOUR_S = 3600.0
 

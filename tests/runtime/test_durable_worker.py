@@ -24,8 +24,8 @@ from agentbus.messaging._durable._durable_streams import DEAD_ATTEMPTS, DEAD_BEH
 from agentbus.testing import Simulation
 from agentbus.transports._interface import ConsumerSpec, Job
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Alarm, Reading
+from harness.waiting import until
 from tests.virtual_loop import run_virtually
 from tests.wire import Wire, framed, wire
 

@@ -8,8 +8,8 @@ from google.protobuf.struct_pb2 import Value
 from structlog.testing import capture_logs
 
 from agentbus import Agent, Context, Node, on
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Alarm, Reading
+from harness.waiting import until
 from tests.wire import framed, wire
 
 from .agents import Gate, Listener, say

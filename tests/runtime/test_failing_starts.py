@@ -12,8 +12,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Agent, Context, Node, Supervision, on_start
 from agentbus.errors import AgentStopped, Closed, HandlerFailed, NoResponders, Refused
 from agentbus.testing import Simulation
-from bench._harness.waiting import turns, until
 from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
+from harness.waiting import turns, until
 
 from .agents import QUICK, Starter, Thermostat, say
 

@@ -13,7 +13,7 @@ from agentbus.testing import Cluster, Simulation
 from agentbus.transport import ConsumerSpec, StreamSpec
 from agentbus.transports._demand import Demand, with_demand
 from agentbus.transports.memory import MemoryBroker, MemoryTransport
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 from .test_running_handlers import reports
 

@@ -20,7 +20,7 @@ from agentbus.messaging._durable._realm_event_history import HistoryWriter
 from agentbus.runtime._lifecycle._duplicate_agent_detection import warn_of_duplicates
 from agentbus.testing import Simulation
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.cli.world import Echo
 
 

@@ -10,8 +10,8 @@ from agentbus.entities import Entity
 from agentbus.errors import StorageFull
 from agentbus.messaging._durable import _durable_streams
 from agentbus.messaging._durable._durable_streams import dead_spec
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.entities.journal import simulated
 
 

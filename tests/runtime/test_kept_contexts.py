@@ -5,7 +5,7 @@ from __future__ import annotations
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Context, Node, on
-from bench._harness.waiting import until
+from harness.waiting import until
 
 COUNT = 60
 

@@ -17,8 +17,8 @@ from agentbus.errors import DefinitionError, StorageFailed, StorageFull, Unautho
 from agentbus.storage import Bucket
 from agentbus.storage.leases._rpc_key_locks import _canonical
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
+from harness.nats_server import NatsServer
+from harness.realm_servers import World
 
 
 def bank(act, key_scope=None, key=lambda ask: ask.value.partition(" ")[0], **options):

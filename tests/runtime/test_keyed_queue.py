@@ -15,7 +15,7 @@ from agentbus.messaging._encoding._inbound_message import Inbound
 from agentbus.messaging._encoding._serialization import Frame
 from agentbus.runtime._behaviors._keyed_queue import KeyedQueue
 from agentbus.runtime._behaviors._mailbox import Mailbox
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 def frame(*keys: int) -> Inbound:

@@ -28,7 +28,7 @@ from agentbus.approvals import ApprovalDesk, Question, Settle
 from agentbus.errors import PayloadTooLarge, SchemaMismatch
 from agentbus.middleware import Handler
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 def joined(parts: Any) -> StringValue:

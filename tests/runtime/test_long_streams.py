@@ -12,7 +12,7 @@ from agentbus.errors import DefinitionError
 from agentbus.messaging._ports._reply_stream_reader import WINDOW
 from agentbus.middleware import deadline
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 ASK = StringValue()
 

@@ -17,8 +17,8 @@ from agentbus.errors import ConfigurationError
 from agentbus.runtime import _migration as migration
 from agentbus.storage import Bucket
 from agentbus.transports.nats._jetstream import JetStream
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import agentbus
 
 LOG, DEAD, HISTORY = (f"agentbus_default_{kind}" for kind in ("log", "dead", "history"))

@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 from agentbus import Agent, Context, Message, Node, every, on, on_start, rpc
 from agentbus.agents._behavior_collection import undecorated_overrides
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 
 class Alarm(Message, package="mistakes"):

@@ -15,8 +15,8 @@ from agentbus.errors import (
     UnknownScheme,
 )
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.waiting import until
 
 from .agents import Listener, Thermostat
 

@@ -10,8 +10,8 @@ import pytest
 from agentbus import Node
 from agentbus.errors import HandlerFailed, NotConnected
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from bench._harness.waiting import turns, until
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
+from harness.waiting import turns, until
 
 from .agents import RESUME, Thermostat
 

@@ -12,7 +12,7 @@ from typing import Any
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Context, Node, on, rpc
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.virtual_loop import run_virtually
 
 

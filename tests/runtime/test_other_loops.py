@@ -11,8 +11,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Node, cooperative, on, rpc
 from agentbus.errors import Closed, NoResponders
-from bench._harness.waiting import until
 from examples.hello.v1.hello_pb2 import HelloReply, HelloRequest
+from harness.waiting import until
 
 
 class Shop(Agent):

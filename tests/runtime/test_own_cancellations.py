@@ -11,8 +11,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Node, Supervision, every, on, on_start, on_stop, rpc
 from agentbus.errors import HandlerFailed
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.waiting import until
 
 from .agents import RESUME, say
 

@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Node, Supervision, on
-from bench._harness.waiting import until
+from harness.waiting import until
 
 RESTARTS = 20
 

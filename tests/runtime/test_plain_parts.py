@@ -10,7 +10,7 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 from structlog.testing import capture_logs
 
 from agentbus import Agent, Context, Node, rpc
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.wire import wire
 
 COUNT = "default.to.teller.google-protobuf-Int64Value"

@@ -9,7 +9,7 @@ import pytest
 
 from agentbus import Agent, Node, Supervision, every, on_start
 from agentbus.runtime._process_restart import RestartRequested
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.cli.commands import end, environment, line, line_with, python
 
 PROGRAM = """

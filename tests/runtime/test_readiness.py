@@ -3,8 +3,8 @@
 import pytest
 
 from agentbus import Node
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 
 @pytest.mark.slow

@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 from agentbus import Agent, Context, Message, Node, on_start, rpc
 from agentbus.errors import Busy, DeadlineExceeded, HandlerFailed, NoResponders
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 class Quote(Message, package="tests.redirected"):

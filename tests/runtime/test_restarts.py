@@ -13,8 +13,8 @@ from agentbus import Agent, Context, Node, Supervision, on, on_start, on_stop, r
 from agentbus.errors import AgentStopped, Busy, Closed, HandlerFailed, NoResponders, Refused
 from agentbus.messaging._encoding._serialization import AgentFailed
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.waiting import until
 
 from .agents import RESUME, Gate, Starter, Thermostat, say
 

@@ -9,7 +9,7 @@ from agentbus.messaging._durable._trimming._trimmer import Trimmer
 from agentbus.testing import Cluster
 from agentbus.transports.nats._domain_access import jetstream_of
 from agentbus.transports.nats._snapshots import until_replicated
-from bench._harness.damaged_stores import flip_bit, stopped
+from harness.damaged_stores import flip_bit, stopped
 from tests.runtime.test_retention import CONTENT, LOG, Click, Order, billing, count_in, customers
 from tests.runtime.test_retention_on_nats import LARGE
 

@@ -14,9 +14,9 @@ from agentbus.messaging._sites._site_placement import Placement, in_domain
 from agentbus.testing import Cluster
 from agentbus.transports._stream_size import lend_room
 from agentbus.transports.nats._domain_access import DomainAccess, jetstream_of
-from bench._harness.nats_server import NatsServer
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import poll_until, until
+from harness.nats_server import NatsServer
+from harness.site_network import SiteNetwork
+from harness.waiting import poll_until, until
 from tests.runtime.test_full_log import checkpointed, entity, invoices_of
 from tests.runtime.test_retention import (
     LOG,

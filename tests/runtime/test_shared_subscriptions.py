@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 
 from agentbus import Agent, Context, Node, on
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 class Member(Agent):

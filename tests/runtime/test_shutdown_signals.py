@@ -14,7 +14,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Agent, Context, Node, every, on_start, on_stop, run
 from agentbus._concurrency._platform import terminate_self
 from agentbus.errors import Closed
-from bench._harness.waiting import turns
+from harness.waiting import turns
 from tests.event_loops import LOOP_FACTORIES
 
 from .agents import Starter

@@ -23,7 +23,7 @@ from agentbus.messaging._encoding._serialization import (
 from agentbus.messaging._requests._accepted_request_tracking import BEAT_S, FIRST_S, PendingRequests
 from agentbus.testing import Simulation
 from agentbus.wire.v1.failure_pb2 import Failure
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.wire import framed, wire
 
 

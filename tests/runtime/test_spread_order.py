@@ -6,8 +6,8 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Context, Node, on, on_start, rpc
-from bench._harness.waiting import until
 from examples.hello.v1.hello_pb2 import HelloRequest
+from harness.waiting import until
 
 from .agents import say
 

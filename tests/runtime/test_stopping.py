@@ -13,8 +13,8 @@ from structlog.testing import capture_logs
 
 from agentbus import Agent, Context, Node, every, on, on_start, on_stop, rpc
 from agentbus.errors import AgentStopped, Closed, HandlerFailed
-from bench._harness.waiting import turns, until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.waiting import turns, until
 
 from .agents import Gate, say
 

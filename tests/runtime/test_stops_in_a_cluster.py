@@ -13,8 +13,8 @@ from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Cluster
 from agentbus.transports.nats import NatsTransport
 from agentbus.transports.nats._subscriptions import NatsSubscription
-from bench._harness.waiting import until
 from bench.delay import DelayingRelays
+from harness.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -32,7 +32,7 @@ from agentbus.errors import ConfigurationError, DefinitionError, PayloadTooLarge
 from agentbus.messaging._ports._reply_stream_reader import WINDOW
 from agentbus.middleware import deadline, dedupe, limit, retry
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 @pytest.fixture(scope="module")

@@ -15,8 +15,8 @@ from agentbus.messaging._sites._site_placement import Placement
 from agentbus.testing import Cluster
 from agentbus.transport import StreamSpec
 from agentbus.transports._stream_size import stream_sizing
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import poll_until
+from harness.nats_server import NatsServer
+from harness.waiting import poll_until
 
 MIB = 1 << 20
 LOG, CONTENT = "agentbus_shop_log", "agentbus_shop_content"

@@ -9,7 +9,7 @@ import pytest
 from agentbus import Agent, Context, Node, every, on_stop
 from agentbus.errors import Refused
 from agentbus.testing import Simulation
-from bench._harness.waiting import turns, until
+from harness.waiting import turns, until
 
 
 def test_ticks_come_on_time_and_a_failed_one_costs_itself_only() -> None:

@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 from agentbus import Agent, Context, Node, on
 from agentbus.messaging._requests._backpressure import CHECK_S
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 class Hearer(Agent):

@@ -20,7 +20,7 @@ from agentbus import Agent, Busy, Context, Node, Supervision, on_start, rpc
 from agentbus.errors import DefinitionError
 from agentbus.runtime._work._work_executor import WorkSlots
 from agentbus.testing import Simulation
-from bench._harness.waiting import turns, until
+from harness.waiting import turns, until
 
 from . import functions
 

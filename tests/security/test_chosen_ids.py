@@ -20,7 +20,7 @@ from agentbus.middleware import dedupe
 from agentbus.storage.turns import TurnNotFound
 from agentbus.testing import Cluster, Simulation
 from agentbus.users import NO_USER
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.storage.turns.earlier_journals import pretend_migration, store_chosen_journal
 
 from .test_users import ANNA, BERT, City, Front

@@ -17,8 +17,8 @@ from agentbus.errors import Unauthorized
 from agentbus.messaging._encoding._serialization import SEALED
 from agentbus.security import _frame_signing_guard as guard_module
 from agentbus.testing import Simulation
-from bench._harness.waiting import turns, until
 from examples.climate.v1.climate_pb2 import Alarm, Reading, TargetReply, TargetRequest
+from harness.waiting import turns, until
 from tests.wire import wire
 
 from .guarded import ASK, READING, Hall, Keeper, node, sealed

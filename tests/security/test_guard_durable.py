@@ -8,8 +8,8 @@ from agentbus import Agent, Context, on
 from agentbus.errors import Unauthorized
 from agentbus.testing import Simulation
 from agentbus.transports._interface import Transport
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Alarm
+from harness.waiting import until
 from tests.wire import Heard, wire
 
 from .guarded import Keeper, node

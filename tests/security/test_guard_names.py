@@ -13,8 +13,8 @@ from agentbus import Node
 from agentbus.errors import ConfigurationError, Unauthorized
 from agentbus.messaging._encoding._serialization import SEALED, Frame, encode_frame, full_name
 from agentbus.security import Guard, KeyPair
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.waiting import until
 from tests.wire import wire
 
 from .guarded import READING, Hall, node, sealed

@@ -8,8 +8,8 @@ import pytest
 
 from agentbus.errors import Unauthorized
 from agentbus.security import Guard, KeyPair
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.waiting import until
 from tests.wire import wire
 
 from .guarded import READING, Hall, node, sealed

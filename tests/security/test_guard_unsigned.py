@@ -11,8 +11,8 @@ import pytest
 
 from agentbus import Agent, Context, on, rpc
 from agentbus.errors import DefinitionError
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from harness.waiting import until
 from tests.wire import framed, wire
 
 from .guarded import ASK, READING, Hall, Keeper, node

@@ -11,8 +11,8 @@ from agentbus.security import Guard
 from agentbus.security import _replay_claim_pages as pages_module
 from agentbus.security import _replay_claim_store as positions_module
 from agentbus.transports._interface import Transport
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Alarm
+from harness.waiting import until
 from tests.wire import wire
 
 from .guards import guard

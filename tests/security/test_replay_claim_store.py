@@ -15,7 +15,7 @@ from agentbus.security._replay_claim_store import ClaimStore, PendingDelivery, p
 from agentbus.security._replay_claims import Claims, ClaimVerdict
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers, Transport
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.entities.journal import simulated
 
 

@@ -18,7 +18,7 @@ from agentbus.security.realm._machine_files import KEY
 from agentbus.security.realm._server_membership import retire_in_folder
 from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.transports.nats._handshake import TlsRefused
-from bench._harness.machine_fleet import now
+from harness.machine_fleet import now
 
 CERTIFICATES = {
     "first server": (["one.invalid"], {"folder", "folder's node", "identity"}),

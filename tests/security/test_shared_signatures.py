@@ -11,8 +11,8 @@ from agentbus.messaging._ports._batch_signing import BatchSigner
 from agentbus.security import _shared_signatures
 from agentbus.security._signed_frame_format import parsed
 from agentbus.transports.nats import _batch_publisher
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Alarm
+from harness.waiting import until
 from tests.wire import wire
 
 from .guarded import Keeper, node

@@ -16,8 +16,8 @@ from agentbus.peers import Peer, Standing
 from agentbus.runtime._behaviors._fair_mailbox import FairMailbox
 from agentbus.security.electorate import Electorate, EpochSet, Seat, signed_epoch_set
 from agentbus.security.scores import Level, Scorekeeper
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading
+from harness.waiting import until
 from tests.wire import wire
 
 from .guards import ISSUER, guard, pair_of

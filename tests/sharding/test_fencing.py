@@ -15,8 +15,8 @@ from agentbus.sharding._codec import encode
 from agentbus.sharding._model import Attest, digest_of
 from agentbus.storage import Bucket
 from agentbus.storage.leases import Holder, LeaseConfig, Leases
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 from .world import CONFIG, Chain, batches, feed, outcome, plain_loop
 

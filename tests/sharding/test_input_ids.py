@@ -6,7 +6,7 @@ from agentbus import Node, StreamLimits
 from agentbus.errors import Conflict
 from agentbus.sharding import Journal, ShardJob
 from agentbus.transports._interface import StreamSpec
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.entities.journal import simulated
 
 JOB = ShardJob(name="counts", shards=2)

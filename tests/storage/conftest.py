@@ -14,7 +14,7 @@ import pytest
 from agentbus.transports._interface import Transport
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.virtual_loop import run_virtually
 
 

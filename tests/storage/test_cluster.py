@@ -14,8 +14,8 @@ from agentbus.storage._bucket_reserve import using_reserve
 from agentbus.testing import Cluster
 from agentbus.transports.nats import NatsTransport
 from agentbus.transports.nats._quorum import Leadership
-from bench._harness.nats_server import NatsServer, free_port
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer, free_port
+from harness.waiting import until
 
 
 async def replicas_of(node, stream):

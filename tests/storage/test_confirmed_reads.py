@@ -9,7 +9,7 @@ from agentbus.storage import Bucket
 from agentbus.testing import Simulation
 from agentbus.transports.nats._jetstream import JetStream
 from agentbus.transports.nats._quorum import confirmed
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 
 def with_stale_reads(scenario):

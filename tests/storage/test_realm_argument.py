@@ -10,7 +10,7 @@ from agentbus.ledger import Ed25519, InBucket, Log, download, verify
 from agentbus.market import EscrowClient, EscrowLedger, audit
 from agentbus.sharding import Journal, ShardJob, collect
 from agentbus.storage import Bucket
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 
 @pytest.fixture(params=["memory", pytest.param("nats", marks=pytest.mark.slow)])

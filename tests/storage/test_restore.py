@@ -15,8 +15,8 @@ from agentbus.storage import Bucket, CheckpointedAgent, Checkpoints
 from agentbus.storage.leases import Holder, LeaseConfig, Leases
 from agentbus.transport import StreamSpec
 from agentbus.transports.nats import NatsTransport
-from bench._harness.nats_server import NatsServer, free_port
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer, free_port
+from harness.waiting import until
 
 
 class Broker:

@@ -4,7 +4,7 @@ import pytest
 
 from agentbus.storage import Bucket, Delete, Put
 from agentbus.transports.nats import NatsTransport, _restore_detection, _transport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 
 @pytest.fixture

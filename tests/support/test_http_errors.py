@@ -11,7 +11,7 @@ import requests
 
 from agentbus._support._failure_classification import classify
 from agentbus._support._retry_after import retry_after_of
-from bench._harness.nats_server import free_port
+from harness.nats_server import free_port
 from tests.support.failure_kinds import BUG, OUTAGE, behind_request
 from tests.support.test_outage_errors import get_with_aiohttp, get_with_requests, get_with_urllib
 

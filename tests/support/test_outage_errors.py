@@ -13,7 +13,7 @@ import requests
 import sqlalchemy
 
 from agentbus._support._repeatable_errors import never_began
-from bench._harness.nats_server import free_port
+from harness.nats_server import free_port
 from tests.support.failure_kinds import BUG, OUTAGE, raises_kind, raises_mistake
 
 

@@ -22,8 +22,8 @@ from agentbus.storage import Bucket
 from agentbus.testing import Simulation
 from agentbus.testing._tcp_relays import TcpRelays
 from agentbus.transport import ConsumerSpec, Job, StreamSpec, Transport
-from bench._harness.nats_server import NatsServer
 from examples.climate.v1.climate_pb2 import Reading
+from harness.nats_server import NatsServer
 
 from .timer_process import Timer
 

@@ -13,7 +13,7 @@ from agentbus.storage import Bucket
 from agentbus.testing import Cluster
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.folders import paths_in
+from harness.folders import paths_in
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ import pytest
 from agentbus.testing import Cluster
 from agentbus.transports._interface import LinkWatcher
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 Connect = Callable[..., Awaitable[NatsTransport]]
 

@@ -19,7 +19,7 @@ from agentbus.transports.embedded._file_lock import make_private
 from agentbus.transports.embedded._guardian_launcher import answers, find_server, read_address
 from agentbus.transports.embedded._server_guardian import Guardian
 from agentbus.transports.embedded._shared_server import acquire
-from bench._harness.waiting import until
+from harness.waiting import until
 
 GIB = 1 << 30
 

@@ -4,7 +4,7 @@ import pytest
 
 from agentbus._support import _congestion_window
 from agentbus.transports._interface import ConsumerSpec, StreamLimits, StreamSpec
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 LOG = StreamSpec(name="agentbus_shop_log", subjects=("shop.log.>",), limits=StreamLimits(max_bytes=1 << 28))
 SMALL = 10

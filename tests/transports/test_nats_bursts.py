@@ -9,7 +9,7 @@ import pytest
 
 from agentbus.transports._interface import Stored, StoredMessage, StreamSpec
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import until

@@ -7,7 +7,7 @@ import weakref
 import pytest
 
 from agentbus.transports.nats import NatsTransport
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.event_loops import LOOP_FACTORIES
 
 from .test_nats_security import authority as authority  # noqa: PLC0414 - a fixture

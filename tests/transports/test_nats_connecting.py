@@ -13,7 +13,7 @@ from agentbus.errors import Closed, ConfigurationError, NotConnected, Unauthoriz
 from agentbus.transports._interface import Headers, LinkState
 from agentbus.transports.nats._handshake import check_client
 from agentbus.transports.nats._transport import Endpoint, NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import FakeBroker, Heard, refusing_port, run_on_loopback, until

@@ -15,7 +15,7 @@ from agentbus.transports.nats._connection import HIGH_WATER, SLICE_S, WRITE_LIMI
 from agentbus.transports.nats._jetstream_api_requests import ApiOutcome
 from agentbus.transports.nats._subscriptions import NatsSubscription
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import FakeBroker, Heard, until

@@ -13,7 +13,7 @@ from agentbus.transports.nats import _connection as link
 from agentbus.transports.nats import _connection_handover as handover
 from agentbus.transports.nats import _reconnect as reconnect
 from agentbus.transports.nats._transport import Endpoint, NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import Heard, until

@@ -18,8 +18,8 @@ from agentbus.transports._current_reads import read_current
 from agentbus.transports.nats._quorum import from_leader
 from agentbus.transports.nats._replica_comparison import RangeCount, ReplicaComparer, compare_replicas, deficits
 from agentbus.transports.nats._snapshots import call, until_replicated
-from bench._harness.damaged_stores import flip_bit, stopped
-from bench._harness.waiting import until
+from harness.damaged_stores import flip_bit, stopped
+from harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.monitoring.dashboard.test_broker import observer_of
 from tests.monitoring.dashboard.test_dashboard import opened, problems, view

@@ -15,7 +15,7 @@ from agentbus.transports.nats import _pull_consumer as nats_consumer
 from agentbus.transports.nats._protocol_parser import unsub_line
 from agentbus.transports.nats._pull_consumer import acknowledgement
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import FakeBroker, Proxy, run_on_loopback, until

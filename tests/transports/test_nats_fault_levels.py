@@ -8,7 +8,7 @@ from agentbus.observability._grace_period import GracePeriod
 from agentbus.testing import Cluster
 from agentbus.transports.nats import _jetstream, _reconnect, _statistics
 from agentbus.transports.nats._gap_filler import GapFiller
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 from .test_nats_durable import STREAM, Jobs, api, consumer
 

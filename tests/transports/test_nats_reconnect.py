@@ -12,7 +12,7 @@ import pytest
 from agentbus.errors import NotConnected
 from agentbus.transports._interface import LinkState
 from agentbus.transports.nats._transport import Endpoint, NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import Heard, Watched, until

@@ -18,7 +18,7 @@ import structlog
 from agentbus.errors import NotConnected, Unauthorized
 from agentbus.security import KeyPair
 from agentbus.transports.nats._transport import Endpoint, NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.event_loops import LOOP_FACTORIES
 
 from .conftest import Connect

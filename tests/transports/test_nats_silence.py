@@ -10,7 +10,7 @@ import pytest
 from agentbus.errors import NotConnected
 from agentbus.transports.nats._connection import NatsConnection
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import FakeBroker, Heard, LoopbackLoop, Proxy, Watched, run_on_loopback, until

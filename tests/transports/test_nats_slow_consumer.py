@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from agentbus.transports.nats._connection import MUCH
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import until

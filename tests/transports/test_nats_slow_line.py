@@ -10,8 +10,8 @@ from agentbus.errors import StorageFailed
 from agentbus.storage import Bucket, Checkpoints
 from agentbus.transports._interface import ConsumerSpec, StreamSpec
 from agentbus.transports._receive_window import INITIAL_BYTES, receive_window
-from bench._harness.shaped_line import ShapedLine
-from bench._harness.waiting import poll_until
+from harness.shaped_line import ShapedLine
+from harness.waiting import poll_until
 
 from .test_nats_backlog import LOG, consume, follow
 

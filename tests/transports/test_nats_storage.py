@@ -16,7 +16,7 @@ from agentbus.storage import Bucket
 from agentbus.transports._interface import Stored, StoredMessage, StreamLimits, StreamSpec, Write
 from agentbus.transports.nats import _ordered_consumer as nats_follower
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import Proxy, until

@@ -19,7 +19,7 @@ from agentbus.storage import Bucket
 from agentbus.transports._interface import ConsumerSpec, Job, StreamSpec
 from agentbus.transports.nats._stream_configuration import age_limit_s
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import until

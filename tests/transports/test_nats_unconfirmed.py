@@ -11,8 +11,8 @@ import pytest
 
 from agentbus import Agent, Context, Node, on
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer
 from examples.bench.v1.bench_pb2 import Work
+from harness.nats_server import NatsServer
 
 from .conftest import Connect
 from .nats_world import FakeBroker, Heard, Watched, run_on_loopback, until

@@ -20,8 +20,8 @@ from agentbus.transports.nats import _jetstream, _stream_publisher, _write_group
 from agentbus.transports.nats._transport import NatsTransport
 from agentbus.transports.nats._write_costs import NEVER, WriteCosts
 from agentbus.transports.nats._write_grouper import WriteGrouper
-from bench._harness.nats_server import NatsServer
-from bench._harness.site_network import SiteNetwork
+from harness.nats_server import NatsServer
+from harness.site_network import SiteNetwork
 
 from .conftest import Connect
 from .nats_world import Proxy, until

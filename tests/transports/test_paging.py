@@ -7,7 +7,7 @@ import pytest
 from agentbus.transports.nats._paging import list_entries, list_subjects
 from agentbus.transports.nats._snapshots import call
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 LIMIT = 100
 KEPT = {f"{number:04}.kept" for number in range(0, 1000, 2)}

@@ -19,7 +19,7 @@ from agentbus.errors import ConfigurationError, ServerFailed
 from agentbus.transports.embedded._guardian_launcher import find_server
 from agentbus.transports.embedded._server_guardian import GRACE_S
 from agentbus.transports.embedded._shared_server import ServerOptions, acquire, acquire_url
-from bench._harness.folders import is_stopped, map_files
+from harness.folders import is_stopped, map_files
 from tests.file_access import is_private
 from tests.transports.server_world import (
     alive,

@@ -12,7 +12,7 @@ from agentbus.errors import ServerFailed
 from agentbus.transports.embedded import _guardian_launcher as server_binary
 from agentbus.transports.embedded._guardian_launcher import find_server
 from agentbus.transports.embedded._shared_server import acquire
-from bench._harness.folders import map_files
+from harness.folders import map_files
 from tests.transports.server_world import processes_in, until
 
 

@@ -17,8 +17,8 @@ from agentbus.transports.embedded._log_relay import LogRelay
 from agentbus.transports.embedded._store_check import LOSSES, BadBlock, find_bad_blocks, preserve_blocks
 from agentbus.transports.nats._snapshots import call, request
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.damaged_stores import blocks_of, flipped_bit, lost_tail, zeroed_block
-from bench._harness.waiting import until
+from harness.damaged_stores import blocks_of, flipped_bit, lost_tail, zeroed_block
+from harness.waiting import until
 from tests.cli.commands import end, line, running
 
 

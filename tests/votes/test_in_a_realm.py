@@ -9,7 +9,7 @@ import pytest
 from agentbus.errors import AgentBusError
 from agentbus.ledger import Folder, InBucket
 from agentbus.votes import Clerk, enacts, propose
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.votes.city import CHARTER, KEYS, LOG, SIGNERS, Member, Undo, Use, cast, only_open, witnesses
 
 pytestmark = pytest.mark.slow

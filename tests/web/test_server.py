@@ -17,7 +17,7 @@ from starlette.routing import Route
 
 from agentbus._web import WebServer, web_app
 from agentbus.errors import ConfigurationError
-from bench._harness.waiting import until
+from harness.waiting import until
 
 
 async def size(request):

@@ -12,8 +12,8 @@ from google.protobuf.wrappers_pb2 import BytesValue
 from agentbus import Agent, Context, Node, on
 from agentbus.content._large_durable_events import DurablePayloadStore
 from agentbus.errors import Refused
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 LARGE = bytes(range(256)) * 12_000
 

@@ -16,8 +16,8 @@ from agentbus.content.transfer import _downloader as fetcher
 from agentbus.errors import ContentNotFound, DeadlineExceeded
 from agentbus.messaging._ports import _port_requests as port
 from agentbus.messaging._requests import _pending_calls as calls
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 from .dying import LARGE, kill_in_the_middle
 

@@ -17,8 +17,8 @@ from agentbus.content._large_messages import LargeMessageStore
 from agentbus.content.store import Tree
 from agentbus.errors import ContentInvalid, ContentNotFound, PayloadTooLarge
 from agentbus.messaging._encoding._serialization import LargeMessage
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -12,9 +12,9 @@ import pytest
 from agentbus import Node
 from agentbus.content._cid import Cid
 from agentbus.membership import Membership, local
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.realm_servers import World
+from harness.waiting import until
 from tests.security.realm.conftest import world, worlds
 
 pytestmark = pytest.mark.slow

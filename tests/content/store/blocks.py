@@ -8,7 +8,7 @@ from random import Random
 
 from agentbus.content._cid import RAW, Cid, cid_of
 from agentbus.content.store import BlockStore, Tree
-from bench._harness.folders import map_files, total_size
+from harness.folders import map_files, total_size
 
 REALM = "hall"
 LIMIT = 1 << 30

@@ -13,7 +13,7 @@ import pytest
 from agentbus.content._cid import RAW, cid_of
 from agentbus.content.store import Tree
 from agentbus.errors import Closed, ContentNotFound
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 from .nodes import REALM, Falsifying, Interrupted, Losing, Sent, peer
 

@@ -13,7 +13,7 @@ from agentbus import Agent, Context, Node, on_start, rpc
 from agentbus.conversations import Ask, Part
 from agentbus.conversations.budgets import Budget, declare, list_budgets
 from agentbus.errors import BudgetExceeded, Unauthorized
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 
 from .world import Spender, spend
 

@@ -12,7 +12,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.conversations.budgets import Budget
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli.commands import agentbus
 
 from .world import Spender, spend

@@ -24,7 +24,7 @@ from agentbus.errors import (
     ModelRefused,
     ModelUnavailable,
 )
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .asking import HELLO, KEY, LOOKUP, answer, served
 

@@ -13,8 +13,8 @@ from agentbus.conversations import Ask, Attachment, Model, Part, delete_session
 from agentbus.conversations.sessions import _image_attachments, list_sessions, read_session
 from agentbus.conversations.sessions._image_attachments import LARGEST, MISSING
 from agentbus.errors import ContentNotFound, ModelRefused, NotRecorded, PayloadTooLarge, SchemaMismatch, Unauthorized
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.realm_servers import World
+from harness.waiting import until
 
 from ..world import Desk, chatting, in_order, refusal
 

@@ -13,7 +13,7 @@ from agentbus.conversations.sessions import delete_session, read_session, sessio
 from agentbus.conversations.sessions._open_and_list import key_of
 from agentbus.errors import StorageFull
 from agentbus.storage import Bucket
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli.commands import Ended, agentbus
 
 pytestmark = pytest.mark.slow

@@ -11,7 +11,7 @@ from agentbus import Agent, Context, on_start
 from agentbus.conversations._chat_types import Said
 from agentbus.conversations.sessions import delete_session, list_sessions, session
 from agentbus.errors import Unauthorized
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 
 
 class Clerk(Agent):

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from agentbus.conversations import Model
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 
 from .world import Clerk, Lasting, Oracle, answer
 

@@ -15,7 +15,7 @@ from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._permissions import Layout
 from agentbus.testing import RealmCluster
 from agentbus.testing._nats_cluster import free_ports
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.security.approvals.world import ANNA, say, waiting
 
 from .world import Library, Talker

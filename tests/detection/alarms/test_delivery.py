@@ -9,8 +9,8 @@ from agentbus import Node
 from agentbus.detection import Alarms
 from agentbus.membership import Membership
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 from .test_incidents import DurablePager, Flag, Fleet, Pager, Sensor
 

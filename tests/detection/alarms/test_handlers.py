@@ -11,7 +11,7 @@ from agentbus.entities import Entity, EntityContext
 from agentbus.errors import ConfigurationError
 from agentbus.membership import Membership
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.monitoring.dashboard.test_dashboard import opened, problems, view
 
 WARM_S = 170

@@ -21,8 +21,8 @@ from agentbus.security.realm import Layout, Wanted, create
 from agentbus.storage import Bucket
 from agentbus.testing import RealmCluster
 from agentbus.testing._nats_cluster import free_ports
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.monitoring.dashboard.test_broker import webhook
 from tests.monitoring.dashboard.test_dashboard import opened, problems, view
 

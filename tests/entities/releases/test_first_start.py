@@ -10,8 +10,8 @@ from agentbus.errors import ConfigurationError
 from agentbus.messaging._durable._reader_records import ReaderRecords
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import RealmCluster
-from bench._harness.machine_fleet import eventually
-from bench._harness.realm_servers import World
+from harness.machine_fleet import eventually
+from harness.realm_servers import World
 from tests.entities.journal import simulated
 
 from .shop import BOUGHT, PAID, Bought, Broken, Paid, handled, message, release, retry_letters, send, stored

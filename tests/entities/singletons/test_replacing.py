@@ -11,7 +11,7 @@ from agentbus.entities import Entity
 from agentbus.errors import ConfigurationError
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Cluster, Simulation
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 pytestmark = pytest.mark.slow
 

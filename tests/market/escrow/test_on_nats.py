@@ -20,7 +20,7 @@ from agentbus.market.escrow import LedgerMachine, Open, Receipt
 from agentbus.market.escrow._model import HEAD, Head
 from agentbus.market.escrow._writer import EscrowWriter, fetch, open_ledger
 from agentbus.membership import Membership, local
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 ISSUER = "bank"
 ROOT = Path(__file__).parents[3]

@@ -28,8 +28,8 @@ from agentbus.security.realm._operator_folder import ENROLLER
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.testing._nats_cluster import free_ports
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import poll_until, until
+from harness.nats_server import NatsServer
+from harness.waiting import poll_until, until
 from tests.cli.commands import agentbus, remove_durable_name
 from tests.runtime.test_supervised_outages import Database, Order, writer
 

@@ -33,8 +33,8 @@ from agentbus.observability._counters import Backlog
 from agentbus.security import Identity
 from agentbus.security.approvals import Approvals
 from agentbus.security.realm._permissions import Layout
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import end, line, running
 from tests.entities.expired_letter import expired_letter
 

@@ -23,8 +23,8 @@ from agentbus.monitoring._dashboard._roll_call import RollCall
 from agentbus.security import Identity
 from agentbus.security.realm._permissions import Layout
 from agentbus.transports._stream_specs import StreamLimits, StreamState
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import end, environment, line, python
 
 from .shop import Stock

@@ -27,9 +27,9 @@ from agentbus.storage import Bucket
 from agentbus.transports import open_transport
 from agentbus.transports.embedded import _full_disk
 from agentbus.transports.embedded._store_check import LOSSES
-from bench._harness.damaged_stores import blocks_of, flipped_bit
-from bench._harness.machine_fleet import Fleet, eventually
-from bench._harness.waiting import until
+from harness.damaged_stores import blocks_of, flipped_bit
+from harness.machine_fleet import Fleet, eventually
+from harness.waiting import until
 from tests.cli.commands import agentbus, line, running
 from tests.transports.test_store_check import filled
 

@@ -5,8 +5,8 @@ import pytest
 from agentbus import Agent, Node
 from agentbus.messaging._durable._realm_event_history import HistoryEntry
 from agentbus.monitoring._dashboard._history_index import HistoryIndex
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.storage.backup.conftest import back_up, restore
 
 from .test_dashboard import opened, problems, quick_rounds, server, view  # noqa: F401

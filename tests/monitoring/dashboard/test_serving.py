@@ -13,7 +13,7 @@ import httpx2
 import pytest
 
 from agentbus import Node
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.cli.commands import end, line, line_with, running
 from tests.web.test_certificate import Certificate
 

@@ -23,7 +23,7 @@ from agentbus.messaging._durable._dead_letters import DeadLetter, DeadLetters
 from agentbus.monitoring._dashboard import _agent_problems
 from agentbus.security import Identity
 from agentbus.security.realm._permissions import Layout
-from bench._harness.waiting import poll_until, until
+from harness.waiting import poll_until, until
 
 from .orders import SECRET, Accounts, Checkout, Mailer, Purchase, confirm_orders, pay, sell
 from .test_dashboard import act, opened, quick_rounds, server, url, view  # noqa: F401 - fixtures

@@ -5,8 +5,8 @@ import pytest
 from agentbus.demos._temporary_realm import secured
 from agentbus.security import Identity
 from agentbus.security.realm._permissions import Layout
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 from .test_dashboard import opened, quick_rounds, server, view  # noqa: F401 - fixtures
 

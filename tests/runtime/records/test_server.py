@@ -11,9 +11,9 @@ from agentbus.errors import Conflict
 from agentbus.messaging._durable._records._notices import WORK_HEADER
 from agentbus.messaging._durable._records._stream import RecordStream
 from agentbus.testing import Cluster
-from bench._harness.nats_server import NatsServer
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.site_network import SiteNetwork
+from harness.waiting import until
 
 from .member import Worker
 from .shop import Books, Order, Task, publish, request, worker

@@ -11,7 +11,7 @@ from agentbus.healing import Healer
 from agentbus.ledger import Ledger
 from agentbus.testing import Simulation
 from agentbus.votes import Clerk
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .till import Ask, Booked, Till, booked, logged, pay, state_of
 

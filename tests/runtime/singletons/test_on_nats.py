@@ -8,8 +8,8 @@ from structlog.testing import capture_logs
 
 from agentbus import Node
 from agentbus._inspection._discovery import read_services
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 from .till import PlainTill, Till, booked, pay, state_of
 

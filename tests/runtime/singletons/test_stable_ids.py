@@ -13,8 +13,8 @@ from agentbus.messaging._encoding._idempotency import Attempt, chosen_id, event_
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 from agentbus.transports.nats._snapshots import call
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.security.guards import guard
 
 

@@ -7,7 +7,7 @@ import pytest
 from agentbus import Agent, Backoff, Context, Node, every, on, on_start
 from agentbus.errors import Busy, ConfigurationError
 from agentbus.testing import Simulation
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .journal import Journal, slowly, start
 from .till import Booked, Fare, PlainTill, Till, booked, logged, pay

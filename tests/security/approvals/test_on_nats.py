@@ -23,9 +23,9 @@ from agentbus.errors import Refused
 from agentbus.security import Enrolment, KeyPair, signed_enrolment
 from agentbus.security.approvals import Approvals, WaitingCall, WaitingReply, WaitingRequest, _pending_call_conversion
 from agentbus.wire.v1.tools_pb2 import CallTool, ToolResult
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.cli.commands import agentbus, environment
 
 from .refunds import assistant, desk, leave_waiting, outcome

@@ -13,8 +13,8 @@ from agentbus.errors import Busy
 from agentbus.limits import Limits, Rate
 from agentbus.security.approvals import Approvals
 from agentbus.testing import Simulation
-from bench._harness.realm_servers import World
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
+from harness.realm_servers import World
 from tests.cli.commands import agentbus
 from tests.security.guards import guard
 from tests.security.realm.conftest import world, worlds

@@ -1,6 +1,6 @@
 import pytest
 
-from bench._harness.machine_fleet import Fleet
+from harness.machine_fleet import Fleet
 
 
 @pytest.fixture(autouse=True)

@@ -9,8 +9,8 @@ from agentbus.security import Identity, KeyPair
 from agentbus.security._name_reservations import NameReservations
 from agentbus.security.enroller import Enroller
 from agentbus.security.realm import Layout, _server_config, create, serve_realm
-from bench._harness.machine_fleet import Fleet, eventually, now
-from bench._harness.nats_server import free_port
+from harness.machine_fleet import Fleet, eventually, now
+from harness.nats_server import free_port
 
 from .test_members_and_tokens import fleet as fleet  # noqa: PLC0414
 

@@ -12,9 +12,9 @@ from agentbus.security import KeyPair
 from agentbus.security.realm._operator_folder import join_key, replace_join_key
 from agentbus.security.realm._server_push_and_drift import ask_servers
 from agentbus.security.realm._site_folders import make_hub
-from bench._harness.machine_fleet import DAY_S, Fleet, eventually, now
-from bench._harness.nats_server import free_port
-from bench._harness.waiting import until
+from harness.machine_fleet import DAY_S, Fleet, eventually, now
+from harness.nats_server import free_port
+from harness.waiting import until
 from tests.cli.commands import agentbus
 
 pytestmark = pytest.mark.slow

@@ -18,8 +18,8 @@ from agentbus.gateways import Gateway
 from agentbus.gateways._clients_file import add_client
 from agentbus.security import Identity
 from agentbus.security._token_enrolment import claimed_file
-from bench._harness.machine_fleet import now
-from bench._harness.nats_server import free_port
+from harness.machine_fleet import now
+from harness.nats_server import free_port
 from tests.cli.commands import agentbus, end, environment, line, start
 
 pytestmark = pytest.mark.slow

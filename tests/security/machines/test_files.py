@@ -23,7 +23,7 @@ from agentbus.security.realm._operator_records import local_replica
 from agentbus.security.realm._record_files import read_records
 from agentbus.security.realm._register_records import BY_HAND, NODE, REALM_KEY, NodeRecord, opened, signed
 from agentbus.security.realm._site_folders import make_hub, write_site
-from bench._harness.machine_fleet import DAY_S, Fleet, now
+from harness.machine_fleet import DAY_S, Fleet, now
 from tests.file_access import is_private
 
 

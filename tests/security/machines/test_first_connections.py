@@ -3,7 +3,7 @@
 import pytest
 
 from agentbus.security.realm._server_push_and_drift import ask, system_connection
-from bench._harness.machine_fleet import Fleet, now
+from harness.machine_fleet import Fleet, now
 
 
 @pytest.mark.slow

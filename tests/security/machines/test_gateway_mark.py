@@ -15,7 +15,7 @@ from agentbus.security.enroller._one_time_tokens import make_token, read_token
 from agentbus.security.realm import Wanted
 from agentbus.security.realm._identity_issuer import wanted_for
 from agentbus.security.realm._operator_folder import join_key
-from bench._harness.machine_fleet import now
+from harness.machine_fleet import now
 from tests.cli.commands import agentbus
 
 

@@ -12,7 +12,7 @@ from agentbus.errors import Refused, Unauthorized
 from agentbus.security import Credentials, Identity
 from agentbus.security._token_enrolment import claimed_file, enroll_by_token
 from agentbus.security.realm._operator_folder import replace_join_key
-from bench._harness.machine_fleet import DAY_S, now
+from harness.machine_fleet import DAY_S, now
 from tests.cli.commands import agentbus, end, environment, line, running
 
 pytestmark = pytest.mark.slow

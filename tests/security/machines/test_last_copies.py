@@ -7,7 +7,7 @@ import pytest
 from agentbus.security.realm._last_copies import LastCopy, check_no_last_copy
 from agentbus.testing import Cluster
 from agentbus.transports.nats._snapshots import call, request
-from bench._harness.damaged_stores import lost_file, lost_records, stopped, zeroed_block
+from harness.damaged_stores import lost_file, lost_records, stopped, zeroed_block
 from tests.storage.backup.conftest import connected
 
 pytestmark = pytest.mark.slow

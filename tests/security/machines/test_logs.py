@@ -16,8 +16,8 @@ from agentbus.errors import AgentBusError
 from agentbus.security.realm import Layout, _server_config, create
 from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.transports.embedded import _log_levels
-from bench._harness.machine_fleet import Fleet, now
-from bench._harness.waiting import poll_until
+from harness.machine_fleet import Fleet, now
+from harness.waiting import poll_until
 from tests.cli.commands import end, line, running
 
 pytestmark = pytest.mark.slow

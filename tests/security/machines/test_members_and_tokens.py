@@ -21,9 +21,9 @@ from agentbus.security.enroller._one_time_tokens import make_token, read_token
 from agentbus.security.realm import Layout, RealmFolder, Wanted, create, serve_realm
 from agentbus.security.realm._join_token import JoinToken
 from agentbus.security.realm._operator_folder import join_key
-from bench._harness.folders import copy_folder
-from bench._harness.machine_fleet import DAY_S, Fleet, now
-from bench._harness.nats_server import free_port
+from harness.folders import copy_folder
+from harness.machine_fleet import DAY_S, Fleet, now
+from harness.nats_server import free_port
 
 from .test_joining import enrolled
 

@@ -10,8 +10,8 @@ from agentbus.security.realm._register_records import NodeRecord, assembled
 from agentbus.security.realm._register_stream import PARALLEL_READS, RegisterStream, register_spec
 from agentbus.security.realm._registry_file import RegistryFile
 from agentbus.testing import Simulation
-from bench._harness.machine_fleet import Fleet
 from bench.growth.past_nodes import past_record
+from harness.machine_fleet import Fleet
 
 ROUND_TRIP_S = 0.1
 NAMES = [f"past-{number}" for number in range(3 * PARALLEL_READS)]

@@ -16,7 +16,7 @@ from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.transports._interface import StreamSpec
 from agentbus.transports.nats import _connection, _ordered_consumer
 from agentbus.transports.nats._reconnect import ConnectionSupervisor
-from bench._harness.machine_fleet import Fleet, now
+from harness.machine_fleet import Fleet, now
 from tests.transports.nats_world import until
 
 pytestmark = pytest.mark.slow

@@ -10,7 +10,7 @@ from agentbus.errors import ConfigurationError
 from agentbus.security._credentials import read_secret, write_secret
 from agentbus.security._environment_identity import default_node_name
 from agentbus.transports.embedded._file_lock import make_private
-from bench._harness.machine_fleet import Fleet
+from harness.machine_fleet import Fleet
 
 DEPLOYMENT = "production-order-fulfilment-worker"
 

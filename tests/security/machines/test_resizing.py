@@ -24,9 +24,9 @@ from agentbus.security.realm._server_push_and_drift import connect_as, system_co
 from agentbus.security.realm._site_folders import make_hub
 from agentbus.transports.embedded._server_launcher import launch_server
 from agentbus.transports.nats._snapshots import call
-from bench._harness.machine_fleet import Fleet, eventually, now
-from bench._harness.nats_server import binary, free_cluster_port
-from bench._harness.waiting import until
+from harness.machine_fleet import Fleet, eventually, now
+from harness.nats_server import binary, free_cluster_port
+from harness.waiting import until
 from tests.cli.commands import agentbus
 
 

@@ -9,7 +9,7 @@ from agentbus.security import Credentials, Identity
 from agentbus.security._enrolment_renewal import renewed
 from agentbus.security.enroller import Enroller
 from agentbus.security.realm import serve_realm
-from bench._harness.machine_fleet import DAY_S, Fleet, now
+from harness.machine_fleet import DAY_S, Fleet, now
 from tests.cli.commands import agentbus
 
 pytestmark = pytest.mark.slow

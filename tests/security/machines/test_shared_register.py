@@ -17,8 +17,8 @@ from agentbus.security.realm._admission_config import AdmissionConfig
 from agentbus.security.realm._operator_folder import join_key, replace_join_key
 from agentbus.security.realm._operator_records import share
 from agentbus.security.realm._record_files import read_cache, read_records
-from bench._harness.folders import copy_folder
-from bench._harness.machine_fleet import DAY_S, Fleet, eventually, now
+from harness.folders import copy_folder
+from harness.machine_fleet import DAY_S, Fleet, eventually, now
 
 pytestmark = pytest.mark.slow
 

@@ -21,9 +21,9 @@ from agentbus.security.realm._store_repair import FINDING, StoreRepair
 from agentbus.transports.embedded._store_check import stream_folders
 from agentbus.transports.nats._replica_comparison import ReplicaComparison
 from agentbus.transports.nats._snapshots import call, request
-from bench._harness.damaged_stores import blocks_of, flipped_bit, lost_file, lost_tail, until_complete, zeroed_block
-from bench._harness.machine_fleet import Fleet
-from bench._harness.waiting import until
+from harness.damaged_stores import blocks_of, flipped_bit, lost_file, lost_tail, until_complete, zeroed_block
+from harness.machine_fleet import Fleet
+from harness.waiting import until
 from tests.transports.server_world import alive
 from tests.transports.test_store_check import contents, filled
 from tests.virtual_loop import VirtualLoop

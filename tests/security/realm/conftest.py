@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from bench._harness.realm_servers import World, Worlds
+from harness.realm_servers import World, Worlds
 
 
 @pytest.fixture(autouse=True)

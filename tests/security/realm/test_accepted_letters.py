@@ -7,8 +7,8 @@ from agentbus import Agent, Context, Refused, on
 from agentbus.entities import Entity
 from agentbus.messaging._encoding._serialization import ReturnedEvent
 from agentbus.security.realm._server_push_and_drift import push
-from bench._harness.machine_fleet import eventually, now
-from bench._harness.waiting import poll_until
+from harness.machine_fleet import eventually, now
+from harness.waiting import poll_until
 from tests.cli.commands import agentbus
 
 pytestmark = pytest.mark.slow

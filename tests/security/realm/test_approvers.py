@@ -16,7 +16,7 @@ from agentbus.security._enrolment_renewal import renewed
 from agentbus.security.approvals import Approvals
 from agentbus.security.approvals._signatures import Approvers
 from agentbus.security.realm._server_push_and_drift import push
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.cli.commands import agentbus
 from tests.transports.nats_world import until
 

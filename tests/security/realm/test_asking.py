@@ -13,8 +13,8 @@ from agentbus import Agent, Context, Node, rpc
 from agentbus.errors import Refused
 from agentbus.messaging._encoding._serialization import PLAIN, Frame, encode_frame
 from agentbus.security import Identity
-from bench._harness.realm_servers import World
 from examples.climate.v1.climate_pb2 import Reading
+from harness.realm_servers import World
 from tests.cli.commands import agentbus, environment, line, running
 from tests.cli.world import Courier
 from tests.transports.nats_world import until

@@ -11,7 +11,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Refused, rpc
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.cli.commands import agentbus, end, line, running
 
 pytestmark = pytest.mark.slow

@@ -9,8 +9,8 @@ import pytest
 
 from agentbus import Node, PeerId, lowest_bid
 from agentbus.security import Identity
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.realm_servers import World
+from harness.waiting import until
 from tests.bidding.cabs import Cab, Ride, Tour, Trip
 
 pytestmark = pytest.mark.slow

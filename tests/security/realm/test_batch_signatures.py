@@ -8,7 +8,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Node
 from agentbus.security import Guard
 from agentbus.security._signed_frame_format import parsed
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .test_dead_letters import Shop
 

@@ -15,7 +15,7 @@ from agentbus.messaging._durable._durable_streams import seen_spec
 from agentbus.security.enroller import _replay_record_room, _stream_specs
 from agentbus.security.enroller._replay_record_room import make_room_for_records
 from agentbus.storage import Bucket
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 from tests.cli.commands import agentbus
 from tests.entities.test_full_bucket import Shelf, look, overfill
 from tests.storage.test_full_bucket import SIZE, Leader, Ping, fill

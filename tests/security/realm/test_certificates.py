@@ -21,8 +21,8 @@ from agentbus.security.realm._creation import create
 from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._permissions import Layout
 from agentbus.security.realm._server_push_and_drift import push, reload
-from bench._harness.nats_server import free_port
-from bench._harness.realm_servers import World, Worlds, raises
+from harness.nats_server import free_port
+from harness.realm_servers import World, Worlds, raises
 from tests.cli.commands import agentbus, end, line, running
 from tests.transports.nats_world import until
 

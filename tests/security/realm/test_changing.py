@@ -23,8 +23,8 @@ from agentbus.security.realm._stream_migration_to_cluster import grow
 from agentbus.storage import Bucket
 from agentbus.transports.nats._snapshots import request
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer, free_port
-from bench._harness.realm_servers import Worker, World, Worlds
+from harness.nats_server import NatsServer, free_port
+from harness.realm_servers import Worker, World, Worlds
 from tests.cli.commands import agentbus
 from tests.transports.nats_world import until
 

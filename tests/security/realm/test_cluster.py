@@ -9,7 +9,7 @@ from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Node
 from agentbus.security._enrolment_renewal import renewed
-from bench._harness.realm_servers import Worker, Worlds
+from harness.realm_servers import Worker, Worlds
 from tests.transports.nats_world import until
 
 pytestmark = pytest.mark.slow

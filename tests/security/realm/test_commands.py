@@ -8,7 +8,7 @@ from agentbus.healing import Healer
 from agentbus.healing._codec import HealingAction
 from agentbus.membership import Membership
 from agentbus.messaging._encoding._serialization import PLAIN, Frame, encode_frame, full_name
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.cli.commands import agentbus
 
 

@@ -14,7 +14,7 @@ from agentbus import Agent, Node
 from agentbus.errors import ConfigurationError, ContentNotFound, Unauthorized
 from agentbus.security import Identity
 from agentbus.security.sealing import GroupKeeper, GroupMember
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 
 DATA = os.urandom(3_000_000)
 Members = Callable[..., Node]

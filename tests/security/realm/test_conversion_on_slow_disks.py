@@ -7,8 +7,8 @@ import pytest
 from agentbus.security.realm._restore_access import operator_connection
 from agentbus.security.realm._stream_migration_to_cluster import grow
 from agentbus.transports.nats._snapshots import call, request
-from bench._harness.realm_servers import World
-from bench._harness.slow_disk import SlowDisk
+from harness.realm_servers import World
+from harness.slow_disk import SlowDisk
 
 pytestmark = pytest.mark.slow
 

@@ -9,8 +9,8 @@ from agentbus import Agent, Context, on
 from agentbus.errors import Unauthorized
 from agentbus.messaging._durable._burial import RETURNED
 from agentbus.messaging._encoding._serialization import ReturnedEvent
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.realm_servers import World
+from harness.waiting import until
 
 
 class Shop(Agent):

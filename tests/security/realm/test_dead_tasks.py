@@ -14,7 +14,7 @@ from agentbus.security.electorate._voter_set_follower import VoterSetFollower
 from agentbus.transports.nats._gap_filler import GapFiller
 from agentbus.transports.nats._reconnect import ConnectionSupervisor
 from agentbus.transports.nats._storage_monitor import StorageMonitor
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.runtime.test_dead_tasks import fail_once
 
 

@@ -32,7 +32,7 @@ from agentbus.security.realm._admission_config import AdmissionConfig
 from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._operator_folder import ENROLLER, signing_key
 from agentbus.security.realm._registry_file import BOOKS, read_books
-from bench._harness.realm_servers import World, Worlds
+from harness.realm_servers import World, Worlds
 from tests.transports.nats_world import until
 
 from ..test_votes import KIND, Ear, Says

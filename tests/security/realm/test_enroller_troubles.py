@@ -21,7 +21,7 @@ from agentbus.security.realm._admission_config import AdmissionConfig
 from agentbus.security.realm._operator_folder import ENROLLER, replace_join_key
 from agentbus.security.realm._registry_file import open_books
 from agentbus.security.realm._server_push_and_drift import push
-from bench._harness.realm_servers import World, Worlds
+from harness.realm_servers import World, Worlds
 from tests.transports.nats_world import until
 
 from .test_electorates import by_key, come, voters, vouched

@@ -14,9 +14,9 @@ from agentbus.errors import ConfigurationError, Unauthorized
 from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._permissions import Layout, beside
 from agentbus.transports.nats._snapshots import call, list_streams
-from bench._harness.machine_fleet import eventually
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import poll_until
+from harness.machine_fleet import eventually
+from harness.site_network import SiteNetwork
+from harness.waiting import poll_until
 from tests.cli.commands import agentbus
 from tests.cli.tabs import Tabs, Takings, balance, charge
 

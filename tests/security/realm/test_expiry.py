@@ -23,9 +23,9 @@ from agentbus.security.realm import Layout, RealmFolder, Wanted, create
 from agentbus.security.realm._server_push_and_drift import reload
 from agentbus.security.realm._site_folders import make_hub, write_site
 from agentbus.testing import RealmCluster
-from bench._harness.nats_server import free_port
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.nats_server import free_port
+from harness.realm_servers import World
+from harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.virtual_loop import run_virtually
 

@@ -13,8 +13,8 @@ from agentbus.messaging._durable import _record_growth
 from agentbus.messaging._encoding._serialization import SEALED, Frame, encode_frame, full_name
 from agentbus.security import _replay_claim_pages as pages
 from agentbus.security import _replay_claim_store as positions
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.realm_servers import World
+from harness.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,7 @@ from agentbus.cli import main
 from agentbus.errors import ConfigurationError
 from agentbus.security.realm import Layout, RealmFolder, create
 from agentbus.transports._format_version import FORMAT_VERSION
-from bench._harness.nats_server import free_port
+from harness.nats_server import free_port
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._operator_folder import ENROLLER, RealmFolder
 from agentbus.security.realm._permissions import Layout
 from agentbus.security.realm._server_push_and_drift import push
-from bench._harness.realm_servers import Worker, World
+from harness.realm_servers import Worker, World
 from tests.transports.nats_world import until
 
 

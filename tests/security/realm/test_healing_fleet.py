@@ -23,7 +23,7 @@ from agentbus.security import Identity
 from agentbus.sharding import Journal, ShardJob, collect
 from agentbus.sharding import local as shards
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.realm_servers import Worlds
+from harness.realm_servers import Worlds
 from tests.healing.test_failing_copies import Copy, Job, Log
 from tests.sharding.world import Chain, batches, plain_loop
 from tests.transports.nats_world import until

@@ -20,7 +20,7 @@ from agentbus.security.realm._server_push_and_drift import push
 from agentbus.storage import Bucket, CheckpointedAgent
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.transports.nats_world import until
 
 

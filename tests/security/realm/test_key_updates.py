@@ -28,11 +28,11 @@ from agentbus.security.realm import Layout, RealmFolder, Wanted, create, serve_r
 from agentbus.security.realm._machine_files import MachineFile
 from agentbus.security.realm._peer_replicas import connect
 from agentbus.security.realm._server_push_and_drift import push
-from bench._harness.folders import copy_folder
-from bench._harness.machine_fleet import eventually, now
-from bench._harness.nats_server import free_port
-from bench._harness.realm_servers import World
-from bench._harness.waiting import poll_until
+from harness.folders import copy_folder
+from harness.machine_fleet import eventually, now
+from harness.nats_server import free_port
+from harness.realm_servers import World
+from harness.waiting import poll_until
 from tests.cli.commands import agentbus
 
 

@@ -10,8 +10,8 @@ from google.protobuf.wrappers_pb2 import BytesValue
 
 from agentbus import Agent, Context, Node, on, rpc
 from agentbus.errors import ContentNotFound, Refused
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.realm_servers import World
+from harness.waiting import until
 
 pytestmark = pytest.mark.slow
 

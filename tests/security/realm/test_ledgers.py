@@ -8,7 +8,7 @@ from agentbus._support._failure_classification import FailureKind, classify
 from agentbus.errors import Unauthorized
 from agentbus.ledger import Ed25519, InBucket, Kind, Ledger, Record
 from agentbus.storage import Bucket
-from bench._harness.realm_servers import Worlds
+from harness.realm_servers import Worlds
 
 SIGNER = Ed25519("example.org/plant/hall")
 

@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, rpc
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.bidding.cabs import Cab
 from tests.cli.commands import agentbus
 

@@ -7,7 +7,7 @@ from agentbus.security.enroller._replay_record_room import make_room_for_records
 from agentbus.security.realm import RealmFolder
 from agentbus.storage import Bucket
 from agentbus.transports._stream_size import stream_sizing
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.cli.commands import agentbus
 from tests.cli.tabs import Tabs, balance, charge
 

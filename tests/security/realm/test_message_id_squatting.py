@@ -10,7 +10,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
 from agentbus import Agent, Context, on
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 
 class Failing(Agent):

@@ -13,8 +13,8 @@ from agentbus.errors import ConfigurationError
 from agentbus.security import Credentials, Identity, KeyPair, _credentials
 from agentbus.security._worker_identity import WorkerIdentity, has_expired, renewing
 from agentbus.security.realm import Wanted
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.realm_servers import World
+from harness.waiting import until
 
 
 class Mount:

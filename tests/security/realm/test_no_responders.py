@@ -13,7 +13,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Agent, Context, Node, rpc
 from agentbus.errors import NoResponders
 from agentbus.transports._interface import NO_RESPONDERS
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.transports.nats_world import until
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from agentbus import AllFailed, Node
 from agentbus.security import Identity
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.runtime.test_node_runs import DEADLINE_S, Courier, Parcel, Receipt, job
 
 pytestmark = pytest.mark.slow

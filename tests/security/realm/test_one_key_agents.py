@@ -19,8 +19,8 @@ from agentbus.security.realm import _permissions
 from agentbus.security.realm._server_push_and_drift import push
 from agentbus.storage import Bucket, CheckpointedAgent
 from agentbus.transports.nats._domain_access import jetstream_of
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import poll_until
+from harness.site_network import SiteNetwork
+from harness.waiting import poll_until
 from tests.cli.commands import agentbus
 
 from .test_write_isolation import connected

@@ -16,8 +16,8 @@ from agentbus import Agent, Context, on
 from agentbus._support._subjects import check_subject, matches
 from agentbus.errors import ConfigurationError, SubjectError
 from agentbus.security.realm._permissions import AGENT, JOB, NODE, ROLES, Layout, Permissions, permissions
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.realm_servers import World
+from harness.waiting import until
 
 NAMES = st.text("abcXYZ019-_", min_size=1, max_size=8)
 KEYS = st.lists(st.sampled_from(["{agent}", "{agent}.>", "{agent}.*", "shared.>", "a.{agent}.b"]), max_size=3).map(

@@ -22,7 +22,7 @@ from agentbus.security._enrolment_renewal import Renewal, RenewalConfig, join, r
 from agentbus.security.enroller._service import Enroller
 from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._server_push_and_drift import push
-from bench._harness.realm_servers import World, raises
+from harness.realm_servers import World, raises
 from tests.transports.nats_world import until
 from tests.virtual_loop import run_virtually
 

@@ -12,8 +12,8 @@ from agentbus.messaging._durable._room_requests import is_room_requested, reques
 from agentbus.messaging._ports import _room_gate
 from agentbus.messaging._ports._room_gate import RoomGate
 from agentbus.transports._interface import StreamState
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import until
+from harness.site_network import SiteNetwork
+from harness.waiting import until
 from tests.cli.commands import agentbus, remove_durable_name
 from tests.runtime.test_full_log import entity, invoices_of, mailing, ordinary, singleton
 from tests.runtime.test_retention import NAMES, billing, click, count_in, customers, offer

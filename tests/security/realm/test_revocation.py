@@ -19,8 +19,8 @@ from agentbus.security._enrolment_renewal import RenewalConfig, renewed
 from agentbus.security.approvals import Approvals
 from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._server_push_and_drift import missing_servers, push, take_over
-from bench._harness.folders import copy_folder
-from bench._harness.realm_servers import World, Worlds, raises
+from harness.folders import copy_folder
+from harness.realm_servers import World, Worlds, raises
 from tests.transports.nats_world import until
 
 

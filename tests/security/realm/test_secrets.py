@@ -21,8 +21,8 @@ from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._server_push_and_drift import push
-from bench._harness.folders import paths_in
-from bench._harness.realm_servers import World
+from harness.folders import paths_in
+from harness.realm_servers import World
 from tests.cli.commands import agentbus, environment, line, python
 from tests.file_access import is_private, let_others_read
 from tests.transports.nats_world import until

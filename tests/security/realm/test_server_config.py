@@ -11,7 +11,7 @@ from agentbus.security.realm import Layout, create
 from agentbus.security.realm._machine_files import MachineFile
 from agentbus.security.realm._machine_server import unpack
 from agentbus.security.realm._site_folders import make_hub
-from bench._harness.nats_server import binary
+from harness.nats_server import binary
 
 BY_HAND = """\
 # our own settings

@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench._harness.machine_fleet import eventually
-from bench._harness.waiting import until
+from harness.machine_fleet import eventually
+from harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.entities.singletons.test_upgrades import release
 from tests.runtime.singletons.journal import Journal, alternate

@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import poll_until
+from harness.site_network import SiteNetwork
+from harness.waiting import poll_until
 
 from .test_site_writes import OWN
 from .test_write_isolation import connected

@@ -6,8 +6,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus.runtime import _migration as migration
 from agentbus.runtime._migration import outdated_streams
 from agentbus.transports.nats._domain_access import jetstream_of
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import poll_until, until
+from harness.site_network import SiteNetwork
+from harness.waiting import poll_until, until
 from tests.runtime.test_migration import Shop
 
 pytestmark = pytest.mark.slow

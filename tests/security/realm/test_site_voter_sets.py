@@ -4,8 +4,8 @@ import pytest
 
 from agentbus.security.electorate._voter_set_follower import epochs_stream
 from agentbus.transports.nats._snapshots import call
-from bench._harness.site_network import PatientNode, SiteNetwork
-from bench._harness.waiting import poll_until
+from harness.site_network import PatientNode, SiteNetwork
+from harness.waiting import poll_until
 
 STREAM = epochs_stream("default")
 

@@ -6,7 +6,7 @@ import pytest
 
 from agentbus.errors import PayloadTooLarge, Unauthorized
 from agentbus.transports.nats._snapshots import private_inbox, request
-from bench._harness.site_network import SiteNetwork
+from harness.site_network import SiteNetwork
 
 from .test_write_isolation import connected
 from .write_matrix import CHECKPOINTS, MEMBER

@@ -21,7 +21,7 @@ from agentbus.errors import Refused, Unauthorized
 from agentbus.storage import Bucket
 from agentbus.transports._interface import Headers
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.transports.nats_world import until
 
 from .test_renewal import joined

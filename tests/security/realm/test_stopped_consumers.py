@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from agentbus.transport import ConsumerSpec
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .test_write_isolation import LOG, connected
 

@@ -14,7 +14,7 @@ from agentbus.errors import StorageFailed
 from agentbus.security.enroller._service import ROOM_S, TICK_S, Enroller
 from agentbus.transports._interface import StreamSpec
 from agentbus.transports.memory._transport import MemoryTransport
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.virtual_loop import run_virtually
 
 

@@ -23,7 +23,7 @@ from agentbus.security import Credentials, Identity
 from agentbus.security.realm._certificates import authority, server_certificate
 from agentbus.security.realm._creation import create
 from agentbus.security.realm._permissions import Layout
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.transports.nats_world import run_on_loopback
 
 INFO = {

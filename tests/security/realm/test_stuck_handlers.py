@@ -7,8 +7,8 @@ import pytest
 
 from agentbus import Agent, Context, Message, Node, on
 from agentbus.security import Identity
-from bench._harness.realm_servers import Worlds
-from bench._harness.waiting import until
+from harness.realm_servers import Worlds
+from harness.waiting import until
 
 from .test_healing_fleet import HOSTED
 

@@ -15,8 +15,8 @@ from agentbus.messaging._encoding._serialization import RenewUser, SignedUserSta
 from agentbus.security import Identity, KeyPair
 from agentbus.security.realm import RealmFolder, Wanted
 from agentbus.users import User
-from bench._harness.site_network import PatientNode, SiteNetwork
-from bench._harness.waiting import poll_until
+from harness.site_network import PatientNode, SiteNetwork
+from harness.waiting import poll_until
 
 pytestmark = pytest.mark.slow
 

@@ -21,9 +21,9 @@ from agentbus.storage import Bucket
 from agentbus.storage._backup._file import SavedMessage
 from agentbus.storage._backup._restoring import _replay_headers
 from agentbus.transports.nats._snapshots import call
-from bench._harness.nats_server import NatsServer
-from bench._harness.site_network import SiteNetwork
-from bench._harness.waiting import poll_until
+from harness.nats_server import NatsServer
+from harness.site_network import SiteNetwork
+from harness.waiting import poll_until
 from tests.cli.commands import agentbus
 from tests.cli.test_doctor import doctor
 

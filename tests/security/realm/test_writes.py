@@ -24,8 +24,8 @@ from agentbus.security.realm._permissions import Layout
 from agentbus.sharding import Journal, Outcome, collect
 from agentbus.storage import Bucket
 from agentbus.transports._interface import StreamLimits, Transport
-from bench._harness.realm_servers import World, Worlds
-from bench._harness.waiting import until
+from harness.realm_servers import World, Worlds
+from harness.waiting import until
 from tests.sharding.world import CONFIG, JOB, Chain, batches, plain_loop
 
 

@@ -21,9 +21,9 @@ from agentbus.security.sealing import (
     unseal,
 )
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
+from harness.nats_server import NatsServer
+from harness.waiting import until
 
 KEEPER = KeyPair(bytes(31) + b"k")
 ANNA, BERT, CARL = (KeyPair(bytes([n]) * 32) for n in range(1, 4))

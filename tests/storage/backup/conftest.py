@@ -15,7 +15,7 @@ from agentbus.storage._backup._restoring import fill, finish
 from agentbus.storage._backup._saving import Progress, save
 from agentbus.transports.nats import NatsTransport
 from agentbus.transports.nats._snapshots import list_streams
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 
 def _server(folder: Path) -> Iterator[NatsServer]:

@@ -28,10 +28,10 @@ from agentbus.storage import Bucket
 from agentbus.storage._backup import _saving
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.transports.nats._snapshots import call
-from bench._harness.folders import total_size
-from bench._harness.machine_fleet import Fleet
-from bench._harness.nats_server import free_port
-from bench._harness.waiting import until
+from harness.folders import total_size
+from harness.machine_fleet import Fleet
+from harness.nats_server import free_port
+from harness.waiting import until
 from tests.cli.commands import ROOT, Ended, environment, finish, line, line_with, running, start
 from tests.file_access import is_private
 from tests.messaging.test_sites import copying

@@ -9,7 +9,7 @@ from agentbus.storage._backup._damage_check import DamageCheck, _MessageCount
 from agentbus.storage._backup._file import DamagedData
 from agentbus.testing import Cluster
 from agentbus.transports.nats._snapshots import call, request
-from bench._harness.damaged_stores import flip_bit, flipped_bit, lost_file, lost_records, stopped, until_complete
+from harness.damaged_stores import flip_bit, flipped_bit, lost_file, lost_records, stopped, until_complete
 
 from .conftest import back_up, connected, restore, streams_of
 

@@ -4,7 +4,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.storage._backup import _saving
-from bench._harness.machine_fleet import eventually
+from harness.machine_fleet import eventually
 from tests.cli.tabs import Tabs, Takings, balance, charge
 from tests.cli.test_entity_one_key import Safe, Till
 

@@ -11,7 +11,7 @@ from agentbus.storage import Bucket, CheckpointedAgent, Put
 from agentbus.storage._backup import _changes, _cut, _saving
 from agentbus.storage._backup._file import DamagedData, open_backup
 from agentbus.testing import Cluster
-from bench._harness.waiting import until
+from harness.waiting import until
 
 from .conftest import back_up, connected, restore
 

@@ -11,7 +11,7 @@ from agentbus.messaging._durable._durable_streams import seen_spec
 from agentbus.storage import Bucket, Put
 from agentbus.storage._revisions import KEY, Revisions
 from agentbus.transports.nats._snapshots import call
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.runtime.singletons.till import PlainTill, pay
 
 from .conftest import back_up, connected, restore, streams_of

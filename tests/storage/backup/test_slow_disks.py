@@ -8,7 +8,7 @@ import pytest
 from agentbus.storage._backup import _restoring, _uploading
 from agentbus.testing import Cluster
 from agentbus.transports.nats._snapshots import call, request
-from bench._harness.slow_disk import SlowDisk
+from harness.slow_disk import SlowDisk
 from tests.storage.backup.conftest import back_up, connected, restore, streams_of
 
 pytestmark = pytest.mark.slow

@@ -28,7 +28,7 @@ from agentbus.storage._backup import _restoring, _saving
 from agentbus.storage._backup._file import BackupOrigin, BackupWriter, atomic_file, open_backup
 from agentbus.storage._backup._uploading import upload
 from agentbus.transports.nats._snapshots import call
-from bench._harness.waiting import until
+from harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.runtime.singletons.test_stable_ids import Books, Shop
 from tests.runtime.singletons.till import Till, booked, pay

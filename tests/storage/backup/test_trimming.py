@@ -6,7 +6,7 @@ from agentbus import Node, StreamLimits
 from agentbus.messaging._durable._trimming._trimmer import Trimmer
 from agentbus.storage._backup import _saving
 from agentbus.storage._backup._file import DamagedData
-from bench._harness.waiting import poll_until, until
+from harness.waiting import poll_until, until
 from tests.runtime.test_retention import billing, offer
 from tests.runtime.test_retention_on_nats import LARGE
 

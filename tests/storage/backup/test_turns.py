@@ -7,7 +7,7 @@ import pytest
 from agentbus import Agent, Message, Node, rpc
 from agentbus.storage._backup import _saving
 from agentbus.storage._backup._file import BackupWriter
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 from .conftest import back_up, restore
 

@@ -11,8 +11,8 @@ from agentbus.storage import Bucket
 from agentbus.storage._backup import _restoring, _saving
 from agentbus.transports.nats._snapshots import call, private_inbox, request
 from agentbus.transports.nats._stream_configuration import age_limit_s
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.waiting import until
 from tests.runtime.singletons.till import Fare, PlainTill, Till, pay
 
 from .conftest import back_up, connected, restore, streams_of

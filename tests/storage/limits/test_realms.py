@@ -10,9 +10,9 @@ from agentbus.errors import StorageFailed
 from agentbus.middleware import limit
 from agentbus.monitoring import Monitor
 from agentbus.testing import Simulation, explore
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.realm_servers import World
+from harness.waiting import until
 from tests.monitoring.dashboard.test_entities import opened, view
 from tests.monitoring.test_monitor import scrape, value
 

@@ -16,7 +16,7 @@ from agentbus.errors import Busy, StorageFailed
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation
 from bench._harness.broker import nats_server
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 from tests.entities.journal import simulated
 from tests.rare_moments import HeldCall, was_logged
 

@@ -15,7 +15,7 @@ from agentbus.agents._ranks import rank_of
 from agentbus.errors import DefinitionError
 from agentbus.middleware import limit
 from agentbus.testing import Simulation, explore
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.entities.journal import simulated
 
 RANKS = {"priority": "urgency", "tenant": "customer"}

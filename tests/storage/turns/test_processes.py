@@ -13,8 +13,8 @@ import pytest
 
 from agentbus import Node
 from agentbus.errors import HandlerFailed, Unauthorized
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
+from harness.nats_server import NatsServer
+from harness.realm_servers import World
 
 from .world import Ask, Books, Clerk, Part, whole
 

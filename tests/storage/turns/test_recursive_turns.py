@@ -6,7 +6,7 @@ import pytest
 
 from agentbus import Agent, Message, cooperative, rpc
 from agentbus._turns import _recursive_turns
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.entities.journal import simulated
 
 

@@ -9,7 +9,7 @@ import pytest
 from agentbus import Agent, Message, Node, rpc
 from agentbus.errors import HandlerFailed
 from agentbus.storage.turns import TurnNotFound
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 from tests.entities.journal import simulated
 
 

@@ -10,7 +10,7 @@ import pytest
 from agentbus import Agent, AgentBusError, Message, rpc
 from agentbus.errors import ConfigurationError, Refused
 from agentbus.testing import Simulation
-from bench._harness.realm_servers import World
+from harness.realm_servers import World
 from tests.entities.journal import simulated
 
 from .banking import Bank, Teller, by_request, run

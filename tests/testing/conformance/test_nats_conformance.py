@@ -13,7 +13,7 @@ import uvloop
 from agentbus.testing._transport_conformance import CHECKS, OUTAGE_CHECKS, Check
 from agentbus.transports._interface import Transport
 from agentbus.transports.nats._transport import NatsTransport
-from bench._harness.nats_server import NatsServer
+from harness.nats_server import NatsServer
 
 
 @pytest.fixture(scope="module")

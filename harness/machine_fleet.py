@@ -30,7 +30,7 @@ from agentbus.security.realm._server_push_and_drift import connect_as, push
 
 from .nats_server import free_port
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[1]
 DAY_S = 86400
 
 
