@@ -13,11 +13,14 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import os
+import sys
 import tempfile
 import time
 from argparse import ArgumentParser
+from asyncio.subprocess import Process
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from statistics import median
 from typing import Any
 
@@ -30,8 +33,6 @@ from agentbus.entities import Entity, EntityContext
 from agentbus.messaging._encoding._idempotency import chosen_request_id
 from agentbus.storage import Bucket, Entry
 from agentbus.testing import Cluster
-
-from .dashboard import start
 
 KEYS = 100_000
 TURNS = 20_000
@@ -184,6 +185,22 @@ async def measure(page: Page, keys: int) -> bool:
         "search for a key": lambda repeat: page.search(f"key-{keys * repeat // REPEATS}"),
     }
     return all([await page.measure(title, ask) for title, ask in answers.items()])
+
+
+async def start(stack: AsyncExitStack, home: str, *words: str) -> tuple[Process, bytes]:
+    """Start a Python program, and return its process and its first line."""
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-m", *words, stdout=asyncio.subprocess.PIPE, env={**os.environ, "AGENTBUS_HOME": home}
+    )
+
+    async def end() -> None:
+        with suppress(ProcessLookupError):
+            process.kill()
+        await process.communicate()
+
+    stack.push_async_callback(end)
+    assert process.stdout is not None
+    return process, await process.stdout.readline()
 
 
 async def main(keys: int, turns: int) -> bool:

@@ -19,6 +19,8 @@ import json
 import shutil
 import sys
 import tempfile
+import time
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from itertools import pairwise
 from pathlib import Path
@@ -34,11 +36,24 @@ from agentbus.errors import StorageFailed
 from agentbus.testing import Cluster
 from agentbus.transports.nats._api_calls import call_jetstream
 from bench._harness import machine
-from bench.storage_rates import rate_of
 
 REALM, LOG = "replicas", "agentbus_replicas_log"
 FILLER = BytesValue(value=bytes(10_000))
 TARGETS_S = {"raise to three replicas": 30, "write pause after losing the leader": 15, "an empty server copies": 30}
+
+
+async def rate_of(write: Callable[[int], Awaitable[object]], writers: int, seconds: float) -> float:
+    """Return the acknowledged writes per second."""
+    began_s, done = time.perf_counter(), 0
+
+    async def writer(number: int) -> None:
+        nonlocal done
+        while time.perf_counter() - began_s < seconds:
+            await write(number)
+            done += 1
+
+    await asyncio.gather(*map(writer, range(writers)))
+    return done / (time.perf_counter() - began_s)
 
 
 class Writer:

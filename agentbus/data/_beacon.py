@@ -1,10 +1,4 @@
-"""The `Beacon` agent, which passes questions from HTTP clients to the owners of genomes.
-
-``python -m bench.beacon --vcf FILE --schemas FOLDER`` divides a VCF file among three owners, checks each answer against
-the undivided file, and validates the responses. You can use ``1kg.vcf.gz`` from Debian's package
-``python-pyvcf-examples``, which is a piece of the 1000 Genomes Project. The schemas are in ``framework/json`` of the
-repository ga4gh-beacon/beacon-v2, release 2.1.1. With ``--start``, the program measures how much time the cache saves.
-"""
+"""The `Beacon` agent, which passes questions from HTTP clients to the owners of genomes."""
 
 from __future__ import annotations
 

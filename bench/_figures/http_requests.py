@@ -5,16 +5,18 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+import sys
 import time
-from contextlib import AsyncExitStack, suppress
+from collections.abc import AsyncGenerator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 
 from agentbus import Node
 from agentbus.errors import AgentBusError
+from harness.nats_server import free_port
 
 from .._harness.broker import nats_server
 from .._sides.library import PATH, Book
-from ..gateways import free_port, started
 from .timings import Timing, cpu_of, medians
 
 WORKLOADS: dict[str, tuple[dict[str, object], int, int]] = {
@@ -24,6 +26,19 @@ WORKLOADS: dict[str, tuple[dict[str, object], int, int]] = {
     "10,000 rows": ({"rows": [{"name": f"n{number}", "score": 0.5} for number in range(10_000)]}, 1, 3),
 }
 """The further fields of the body, the number of connections, and the requests on each connection in one round."""
+
+
+@asynccontextmanager
+async def _started(*words: object) -> AsyncGenerator[int]:
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-m", *map(str, words), stdout=asyncio.subprocess.DEVNULL
+    )
+    try:
+        yield process.pid
+    finally:
+        with suppress(ProcessLookupError):
+            process.terminate()
+        await process.wait()
 
 
 async def _post(port: int, body: bytes, count: int) -> None:
@@ -63,10 +78,10 @@ async def gateway_times(rounds: int) -> dict[str, list[Timing]]:
     ours, theirs, results = free_port(), free_port(), dict[str, list[Timing]]()
     async with AsyncExitStack() as stack:
         url, start = await stack.enter_async_context(nats_server()), stack.enter_async_context
-        agent = await start(started("bench._sides.library", url))
+        agent = await start(_started("bench._sides.library", url))
         servers = {
-            ours: await start(started("agentbus", "gateway", "library", "--url", url, "--port", ours)),
-            theirs: await start(started("bench._sides.library", url, theirs)),
+            ours: await start(_started("agentbus", "gateway", "library", "--url", url, "--port", ours)),
+            theirs: await start(_started("bench._sides.library", url, theirs)),
         }
         await _wait_until_ready(url, ours, theirs)
         for what, (fields, connections, count) in WORKLOADS.items():

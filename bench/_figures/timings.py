@@ -1,4 +1,4 @@
-"""The elapsed time and the CPU time of other processes, for `bench.paths`."""
+"""The elapsed time and the CPU time of other processes."""
 
 from __future__ import annotations
 

@@ -6,13 +6,13 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from agentbus import Agent, Context, Node, rpc
+from agentbus import Node
 from agentbus.security import Enrolment, Guard, KeyPair, signed_enrolment
-from examples.bench.v1.bench_pb2 import Answer, Question, Sample
+from examples.bench.v1.bench_pb2 import Sample
 
 from ..child import Channel
 from .counting import Tally, at_once
-from .ours import Echo, Hearer, Keeper
+from .ours import Hearer, Keeper
 from .samples import SAMPLE_BYTES, sample_fields
 
 ISSUER = KeyPair(bytes(32))
@@ -47,37 +47,6 @@ def guard_of(
     if hasattr(guard, "batch_signatures"):  # A compared revision may share signatures only on request.
         setattr(guard, "batch_signatures", True)  # noqa: B010
     return guard
-
-
-class Relay(Agent):
-    """Forwards each request, so that the forwarded request has a cause."""
-
-    @rpc(Question, Answer, concurrency=WIDTH)
-    async def forward(self, question: Question, ctx: Context) -> Answer:
-        return await ctx.request(question, Answer, to="echo")
-
-
-async def answer_requests(channel: Channel, *, url: str, realm: str) -> dict[str, Any]:
-    """Reply to signed requests until the parent ends the run."""
-    guard = guard_of(realm, "answering", "echo", "relay")
-    async with Node(url, realm=realm, name="answering", guard=guard, agents=[Echo(), Relay()]):
-        channel.ready()
-        await channel.told()
-    return {}
-
-
-async def ask(channel: Channel, *, url: str, realm: str, count: int, width: int, to: str) -> dict[str, Any]:
-    """Send `count` signed requests, `width` at once."""
-    question = Question(number=123456, body=bytes(26))
-    async with Node(url, realm=realm, name="asking", guard=guard_of(realm, "asking")) as node:
-
-        async def request() -> None:
-            await node.request(question, Answer, to=to)
-
-        await at_once(request, max(WIDTH, count // 10), width)
-        channel.ready()
-        await channel.told()
-        return {"rate": count / await at_once(request, count, width)}
 
 
 async def hear_events(

@@ -16,9 +16,9 @@ from typing import Any
 from agentbus import Agent, AgentBusError, Context, Node, rpc
 from agentbus.membership import Membership, local
 from examples.bench.v1.bench_pb2 import Answer, Load, Question, Work
+from harness.waiting import poll_until
 
 from ..child import Channel
-from ..membership.roles import until
 from .samples import EVERY_S, PART_BYTES, REQUEST_BYTES, octets
 
 FIRST = 100_000
@@ -222,11 +222,11 @@ async def read_until_death(
 
     async with Node(url, realm=realm, agents=[Membership(local())] if membership else []) as node:
         if membership:
-            await until(lambda: all(node.peers.get(name) for name in names))
+            await poll_until(lambda: all(node.peers.get(name) for name in names), poll_s=0.02)
         async with asyncio.TaskGroup() as readers:
             for name in names:
                 readers.create_task(read(node, name))
-            await until(lambda: reading == len(names))
+            await poll_until(lambda: reading == len(names), poll_s=0.02)
             channel.tell("ready")
     return {}
 

@@ -15,7 +15,7 @@ from agentbus.detection import Alarms
 from agentbus.membership import Membership
 from agentbus.messaging._encoding._frames import Frame, encode_frame
 from agentbus.testing import Simulation
-from bench.membership.figure import Line
+from bench._harness.lines import Line
 
 DELAY_S = (0.001, 0.005)
 

@@ -16,7 +16,7 @@ from agentbus import Agent, Context, every, on
 from agentbus.detection import Alarms, Incident
 from agentbus.membership import Membership
 from agentbus.testing import Simulation
-from bench.membership.figure import Line
+from bench._harness.lines import Line
 
 NAMES: dict[str, Callable[[int], str]] = {
     "the reporter stays": lambda number: f"worker-{100 + number}",

@@ -18,7 +18,7 @@ from agentbus import Agent, Context, on
 from agentbus.detection import Alarms, Incident
 from agentbus.membership import Membership
 from agentbus.testing import Simulation
-from bench.membership.figure import Line
+from bench._harness.lines import Line
 
 NODES = tuple(f"web-{number}" for number in range(5))
 DAY = 288

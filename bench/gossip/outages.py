@@ -21,7 +21,7 @@ from agentbus import Agent, Context, on
 from agentbus.detection import Alarms, Incident
 from agentbus.membership import Membership
 from agentbus.testing import Simulation
-from bench.membership.figure import Line
+from bench._harness.lines import Line
 
 DAY_S = 86_400
 FALLS = (1, 30, 120)

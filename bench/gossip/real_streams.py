@@ -13,8 +13,8 @@ from pathlib import Path
 from agentbus.detection import Alarms
 from agentbus.membership import Membership
 from agentbus.testing import Simulation
+from bench._harness.lines import Line
 from bench.detection import nab
-from bench.membership.figure import Line
 
 from .outages import ReportLog
 

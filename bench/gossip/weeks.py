@@ -23,7 +23,7 @@ from agentbus.detection._alarms._incident_rules import IncidentRules
 from agentbus.detection._alarms._machine import AlarmTable
 from agentbus.detection._alarms._stored_profile import decode_profile, encode_profile
 from agentbus.detection._alarms._stream import WatchedStream
-from bench.membership.figure import Line
+from bench._harness.lines import Line
 
 from .stream_kinds import DAY_S, HOUR_S, KINDS, StreamKind, poisson, works
 

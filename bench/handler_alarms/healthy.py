@@ -16,7 +16,7 @@ from agentbus.detection._alarms._handler_streams import INTERVAL_S, HandlerMetri
 from agentbus.detection._alarms._model import KINDS
 from agentbus.detection._alarms._stored_profile import decode_profile, encode_profile
 from agentbus.detection._alarms._stream import WatchedStream
-from bench.membership.figure import Line
+from bench._harness.lines import Line
 
 MONDAY_S = 946_857_600
 DAY_S, HOUR_S = 86_400, 3_600

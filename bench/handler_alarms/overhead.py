@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 from agentbus import Agent, Context, Message, Node, rpc
 from agentbus.detection import Alarms
 from agentbus.membership import Membership
-from bench.membership.figure import Line
+from bench._harness.lines import Line
 from harness.nats_server import NatsServer
 
 CALLERS = 64

@@ -49,7 +49,7 @@ from agentbus.storage import Bucket
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports.nats._api_calls import call_jetstream
-from bench.dashboard import cpu_s
+from bench._figures.timings import cpu_of
 from harness.site_network import SiteNetwork
 from harness.waiting import poll_until
 
@@ -333,9 +333,9 @@ async def cost(folder: Path) -> None:
         sizes = f"{len(observer.cluster.streams)} streams and {len(observer.durables):,} durable names with backlogs"
         async with Watch(folder, "--url", cluster.url) as watch:
             await poll_until(lambda: len(watch.posts) >= NAMES, poll_s=1)
-            began_s, used_s = time.monotonic(), cpu_s([watch.dashboard])
+            began_s, used_s = time.monotonic(), cpu_of(watch.dashboard.pid)
             await asyncio.sleep(COST_S)
-            whole = (cpu_s([watch.dashboard]) - used_s) / (time.monotonic() - began_s)
+            whole = (cpu_of(watch.dashboard.pid) - used_s) / (time.monotonic() - began_s)
         print(
             f"cost: observer with {sizes}: {share:.1%} of a core; bar 5%. The whole dashboard, with {NAMES:,} problems,"
             f" --notify and Prometheus: {whole:.1%}"

@@ -8,20 +8,31 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from agentbus import Node
+from agentbus import Agent, Context, Node, on
 from agentbus._healing_services import SERVICE_NAMES
+from agentbus.healing._codec import HealingAction
 from agentbus.transports.nats import NatsTransport
 from harness.realm_servers import World
 from harness.shaped_line import ShapedLine
 from harness.waiting import poll_until
 
-from ..healing_overhead.workload import Alarms
 from ..machines.figures import Figure
 from .agents import Till
 
 EDGE_AGENTS = ("catalog", "books", "shelves", "till", "clinic", *SERVICE_NAMES)
 VALID_S = 86_400
 """The lifetime of the identities. No renewal changes a connection during a run."""
+
+
+class Alarms(Agent):
+    """Collects the action and the fault of each entry in the healing log."""
+
+    def __init__(self) -> None:
+        self.actions: set[tuple[str, str]] = set()
+
+    @on(HealingAction, topic="*.*")
+    async def note(self, entry: HealingAction, ctx: Context) -> None:
+        self.actions.add((entry.action, entry.fault))
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 
-@pytest.mark.parametrize("program", ["bench", "bench.ledger", "bench.learning"])
+@pytest.mark.parametrize("program", ["bench", "bench.market", "bench.learning"])
 def test_missing_package_gives_a_remedy_without_a_traceback(program):
     without_packages = [sys.executable, "-S", "-E", "-m", program]
     done = subprocess.run(without_packages, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False)

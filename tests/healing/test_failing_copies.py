@@ -14,8 +14,8 @@ from agentbus.errors import AgentBusError, NoResponders, StorageFailed
 from agentbus.healing import Healing
 from agentbus.healing._codec import HealingAction
 from agentbus.testing import Simulation
-from bench.healing_overhead.workload import Alarms, agents_of, drive
 from tests.detection.fleet import Truth
+from tests.healing.uneven_workload import Alarms, agents_of, drive
 
 pytestmark = pytest.mark.slow
 

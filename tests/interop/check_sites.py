@@ -22,12 +22,12 @@ from agentbus.security import Credentials, Identity
 from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.storage import Bucket
-from bench.sites import Books, Outage, Sale, outage, sell
 from harness.machine_fleet import Fleet
 from harness.nats_server import binary, free_cluster_port, free_port
 from harness.site_network import PatientNode, SiteNetwork
 from harness.waiting import poll_until
 from tests.entities.journal import Journal, lines, note, published
+from tests.interop.site_outages import Books, Outage, Sale, outage, sell
 
 DAY_S = 86400
 

@@ -229,7 +229,7 @@ def test_a_log_whose_tiles_are_gone_has_not_just_begun(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_any_edit_anywhere_is_found_one_at_a_time(folder: Path) -> None:
-    """A sample of single edits, with the record named; `bench.ledger` does all of them."""
+    """A sample of single edits, with the record named."""
     for path in files(folder):
         content = path.read_bytes()
         for at in range(len(content) // 23, len(content), len(content) // 11):

@@ -17,21 +17,15 @@ ROOT = Path(__file__).parents[2]
 @pytest.mark.parametrize(
     ("module", "commit"),
     [
-        ("bench._sides.idling", "423dd8fd"),
         ("bench._sides.signed", "abe12dce"),
         ("bench._sides.signed_workers", "9c994d1a"),
-        ("bench.chat_trees", "abe12dce"),
         ("bench.endurance.month.customers", "e9b7e353"),
         ("bench.endurance.month.statement", "e9b7e353"),
         ("bench.failover.workloads", "e9b7e353"),
-        ("bench.gateways", "abe12dce"),
         ("bench.growth.idle_entities", "9c994d1a"),
         ("bench.growth.jobs", "9c994d1a"),
         ("bench.growth.past_nodes", "9c994d1a"),
-        ("bench.storage_rates", "ea65d06c"),
         ("bench.synced_writes", "e9b7e353"),
-        ("bench.votes", "abe12dce"),
-        ("bench.votes_restarts", "abe12dce"),
     ],
 )
 def test_benchmark_imports_only_what_its_reference_release_has(module: str, commit: str) -> None:

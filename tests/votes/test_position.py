@@ -8,8 +8,8 @@ import pytest
 from agentbus import Message, Supervision, every, on, rpc
 from agentbus.errors import Busy, ConfigurationError
 from agentbus.votes import Charter, CharterDiff, enacts, propose, votes
-from bench.votes_restarts import history
 from tests.votes.city import CHARTER, KEYS, NAMES, WITHOUT_WEST, Member, Undo, Use, ballot, city, clerk, witnesses
+from tests.votes.restarts import history
 from tests.votes.test_voting import NORTH, forge, simulated
 
 

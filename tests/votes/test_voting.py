@@ -28,7 +28,6 @@ from agentbus.votes._ballots import Ballot
 from agentbus.votes._client import ClerkClient
 from agentbus.votes._codec import RECORD_TYPE, ClerkRequest, DecisionProof, ProposalWithVotes
 from agentbus.wire.v1.votes_pb2 import SignedProposal
-from bench.votes import histories_of_twins
 from tests.votes.city import (
     CHARTER,
     KEYS,
@@ -46,6 +45,7 @@ from tests.votes.city import (
     submit,
     witnesses,
 )
+from tests.votes.twins import histories_of_twins
 
 NORTH = KEYS["north"]
 

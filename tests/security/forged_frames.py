@@ -1,4 +1,4 @@
-"""The attacks that `bench.security` sends to a guarded node through a raw connection.
+"""Forged frames, which a raw connection sends to a guarded node.
 
 An attack counts as accepted if a handler receives it, or if a requester accepts it as a reply.
 """
@@ -19,9 +19,8 @@ from agentbus.security import Guard, KeyPair, signed_enrolment
 from agentbus.security._signed_frame_format import packed, parsed, signable
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers, Transport
+from bench._sides.signed import guard_of
 from examples.bench.v1.bench_pb2 import Answer, Question, Sample
-
-from .._sides.signed import guard_of
 
 REALM = "guarded"
 SAMPLE = f"{REALM}.ev.{full_name(Sample).replace('.', '-')}"

@@ -1,16 +1,12 @@
-"""The security bench: its attacks are what they say, nothing gets past, and it tells when something does."""
+"""A guarded node refuses all forged frames, and accepts all honest ones."""
 
 from __future__ import annotations
-
-import json
-from pathlib import Path
 
 import pytest
 
 from agentbus.security import _frame_signing_guard as guard_module
-from bench.security import __main__ as security
-from bench.security.attacks import attacked
-from bench.security.honest import honest
+from tests.security.forged_frames import attacked
+from tests.security.honest_traffic import honest
 
 pytestmark = pytest.mark.slow
 
@@ -34,12 +30,3 @@ def test_nothing_honest_is_refused() -> None:
     assert frames == 200
     assert refused == 0
     assert "3 crashes" in told
-
-
-@pytest.mark.extended
-def test_it_runs_and_writes(tmp_path: Path) -> None:
-    target = tmp_path / "out.json"
-    assert security.main(["--quick", "--only", "attacks", "rate", "--json", str(target)]) == 0
-    document = json.loads(target.read_text())
-    assert {row["wrong"] for row in document["figures"]} == {0}
-    assert document["rate"]

@@ -1,4 +1,4 @@
-"""Honest traffic for `bench.security`, with delays, reordering, redelivery and crashes of the receiver."""
+"""Honest traffic for a guarded node, with delays, reordering, redelivery and crashes of the receiver."""
 
 from __future__ import annotations
 
@@ -6,10 +6,9 @@ import asyncio
 
 from agentbus import Node
 from agentbus.testing import Simulation
+from bench._sides.signed import guard_of
 from examples.bench.v1.bench_pb2 import Sample
-
-from .._sides.signed import guard_of
-from .attacks import REALM, Target, until
+from tests.security.forged_frames import REALM, Target, until
 
 
 def honest(attempts: int) -> tuple[int, int, str]:

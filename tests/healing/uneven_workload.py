@@ -1,4 +1,4 @@
-"""An ordinary but uneven workload, in which every agent is healthy. It runs on real nodes and in a simulation.
+"""An ordinary but uneven workload, in which every agent is healthy.
 
 * Traffic comes in bursts, and half of the bursts go to the agent of one popular node.
 * Most handlers take milliseconds, but one in ten takes up to three seconds.
@@ -23,15 +23,15 @@ STEP_S = 0.5
 BURST = 80
 
 
-class Query(Message, package="bench.healing"):
+class Query(Message, package="tests.uneven"):
     took_s: float
 
 
-class Note(Message, package="bench.healing"):
+class Note(Message, package="tests.uneven"):
     took_s: float
 
 
-class Ride(Message, package="bench.healing"):
+class Ride(Message, package="tests.uneven"):
     took_s: float
 
 

@@ -1,1 +1,0 @@
-"""The benchmark of the overhead of self-healing. Run it as ``python -m bench.healing_overhead``."""

@@ -1,1 +1,0 @@
-"""The benchmark of signed frames. Run it as ``python -m bench.security``."""
