@@ -27,7 +27,7 @@ def test_the_layers_are_those_of_the_contract() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     layers = next(contract["layers"] for contract in contracts if contract["type"] == "layers")
     public = [set(re.findall(r"\w+", layer)) for layer in layers[1:]]  # the first has the short paths
-    drawn = PAGE.partition("1. Imports go downwards only:")[2].split("```")[1]
+    drawn = PAGE.partition("1. Imports go downwards only.")[2].split("```")[1]
     assert [set(line.split()) for line in drawn.strip().splitlines()] == list(filter(None, public))
 
 

@@ -34,7 +34,7 @@ reservations. Each worker also receives and discards the replies to the other wo
 ``.venv``, ``site-packages``, ``node_modules`` and ``.git``.
 
 **Names and shared resources.** Each worker is a node named ``NODE--workerN``. The parent owns the listening sockets
-(`_shared_listeners`), serves the metrics (`monitoring/_worker_metrics`) and renews the identity
+(`_support/_shared_listeners`), serves the metrics (`monitoring/_worker_metrics`) and renews the identity
 (`security/_worker_identity`). Workers that share an identity all sign under the enrolled node name, which `Bus.node`
 holds. A single worker under ``--heal`` keeps the plain node name, so that the broker can report its death even with an
 identity.
