@@ -54,6 +54,22 @@ class _StateType:
 class Entity(Agent):
     """An agent with a durable state for each key, such as each order or customer.
 
+    This class stores a separate `Balance` for each account::
+
+        class Accounts(Entity):
+            state = Balance
+
+            @rpc(Deposit, Balance, key="account")
+            async def deposit(self, deposit: Deposit, ctx: EntityContext[Balance]) -> Balance:
+                ctx.state.cents += deposit.cents
+                return ctx.state
+
+    * Each handler is a transaction. Its changes to the state, its reminders and its durable events take effect
+      together, exactly once. An exception rolls them back, and a reply is sent only after the commit.
+    * The handlers of one key run one at a time, and receive their events in the order of the log.
+    * A failing event blocks only its own key, until a retry succeeds or the event becomes a dead letter.
+    * A handler can run twice, so pass ``ctx.idempotency_key`` to external services.
+
     See docs/guides/entities.md. Methods with ``@on(..., key=...)``, ``@rpc(..., key=...)`` or `@reminder` receive an
     `EntityContext`. A key is a string of 1 to 256 bytes, and an integer is converted to a string. A key function must
     give the same result in every copy and release. If several methods handle an event, it runs as one transaction for

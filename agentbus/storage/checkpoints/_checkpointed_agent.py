@@ -52,6 +52,23 @@ class Checkpointed(Protocol):
 class CheckpointedAgent(Agent):
     """An agent whose state survives restarts. Subclasses implement `snapshot` and `restore`.
 
+    A crash loses no deposit that this till has confirmed::
+
+        class Till(CheckpointedAgent):
+            def __init__(self) -> None:
+                self.cents = 0
+
+            def snapshot(self) -> Balance:
+                return Balance(cents=self.cents)
+
+            def restore(self, state: bytes) -> None:
+                self.cents = Balance.FromString(state).cents
+
+            @rpc(Deposit, Balance)
+            async def deposit(self, deposit: Deposit, ctx: Context) -> Balance:
+                self.cents += deposit.cents
+                return Balance(cents=self.cents)
+
     See docs/guides/singletons.md. One copy holds a lease and runs the agent, and the other copies stand by. Unless the
     class is a `singleton`, each site has its own state and its own holder.
 
