@@ -78,3 +78,8 @@ async def test_the_bucket_example_sells_its_seat_once(names):
         with pytest.raises(Conflict):
             await run_example(Bucket, names)
         assert (await names["seats"].get("sold")).value == b"1"
+
+
+async def test_the_alarms_example_starts_no_incident(names):
+    await run_example(Alarms, names)
+    assert not names["alarms"].incidents()

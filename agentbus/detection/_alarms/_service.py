@@ -56,6 +56,15 @@ class RunningAlarms(NamedTuple):
 class Alarms(Agent):
     """Watches your metrics on this node, and finds out whether a problem affects one node, several or the fleet.
 
+    Host it beside `Membership` on each node, pass each reading to `observe`, and subscribe to `Incident`::
+
+        alarms = Alarms()
+        async with Node("memory://demo", agents=[Membership(), alarms]):
+            alarms.observe("duration_s", 0.12)
+
+    You set no thresholds, because the agent learns the normal level and the schedule of each metric on each node. A
+    problem of one metric causes one incident, however many nodes it affects.
+
     See docs/guides/incidents.md. Use the same agent names on all nodes. The nodes exchange only their alarms. One node
     publishes an `Incident` when an incident starts, spreads, gets much worse and ends. If that node fails, another
     takes over. Each report is both a live and a durable event.
