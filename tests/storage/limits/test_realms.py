@@ -5,14 +5,14 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Node
+from agentbus._turns._limits._codec import LimitGrants, LimitReport
 from agentbus.errors import StorageFailed
 from agentbus.middleware import limit
 from agentbus.monitoring import Monitor
-from agentbus.storage._limits._codec import LimitGrants, LimitReport
 from agentbus.testing import Simulation, explore
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
-from bench._harness.waiting import until
+from harness.nats_server import NatsServer
+from harness.realm_servers import World
+from harness.waiting import until
 from tests.monitoring.dashboard.test_entities import opened, view
 from tests.monitoring.test_monitor import scrape, value
 
