@@ -262,6 +262,10 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
 
     If a request waits in the mailbox for 5 s, the node logs a warning, at most once a minute for each behavior.
 
+    With `priority` or `tenant`, a turn that cannot start at once costs two extra writes to the bucket ``checkpoints``.
+    If the function of either option raises an error or returns another type, the turn fails with `Refused`. A custom
+    transport starts turns in the order of their arrival.
+
     Each agent name and each behavior has its own keys. Unless `key_scope` is ``"node"``, the node holds a lease for
     each key that is in use:
 
@@ -310,7 +314,7 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
             current time. The request fails if the handler changes the state or a reminder, or publishes an event. A
             request with an explicit `id` waits for its key, and a repetition gets the stored reply.
         priority: the name of an integer field, or a function of the request. Waiting turns with a higher priority start
-            first. The turn's steps, jobs and child turns inherit it. See docs/guides/priorities.md.
+            first. The turn's steps, jobs and child turns inherit it. See docs/guides/limits.md.
         tenant: the name of a field, or a function of the request. Within a priority, tenants take turns.
     """
     # A node renews its lease every second, and another node can take a lease that has not been renewed for 12 s.

@@ -83,6 +83,8 @@ else:
         An optional field that is not set reads as None. An enum field reads as the enum's member, or as a plain `int`
         if the received number matches no member. The elements of a list of enums are always plain `int` values.
 
+        The declaration adds about 100 bytes to each stored event of a type with five fields.
+
         A message from an agentbus sender is refused if the sender's declaration conflicts with this one. Other bytes,
         such as those of a plain client or of your own database, have no declaration. If they were written when a field
         had another type, they are read as follows. If parsing fails, it raises a `SchemaMismatch` that names the field.

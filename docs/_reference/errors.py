@@ -31,6 +31,11 @@ All errors keep their `retryable` value."""
 SPECIAL_CASES = """\
 The [guide to failures](../guides/failures.md#outages-refusals-and-bugs) explains the three classes of exceptions.
 
+* The recognized database drivers are psycopg, asyncpg, sqlite3, PyMySQL, aiomysql, asyncmy, MySQL Connector, PyMongo
+  and redis, also inside SQLAlchemy.
+* AWS's throttling errors are outages, and so are gRPC's `UNAVAILABLE`, `DEADLINE_EXCEEDED`, `RESOURCE_EXHAUSTED`,
+  `ABORTED` and `INTERNAL`. Codes that correspond to a 4xx status are plain bugs, and the rest are unrecognized errors.
+* With requests and urllib, 401 and 403 are retried like outages, because their errors inherit from `OSError`.
 * An exception that is raised `from` an outage is an outage, unless it is an agentbus error such as `Refused`. The rules
   for HTTP statuses also apply to an exception that is raised `from` the client's error.
 * The `ExceptionGroup` of a `TaskGroup` is an outage if all its members are. A group is always logged as an error.

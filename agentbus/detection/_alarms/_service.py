@@ -70,6 +70,11 @@ class Alarms(Agent):
 
     A node that joins a running fleet and fails within 30 s does not count towards the majority.
 
+    With `handlers`, the counters are read every six seconds. A handler keeps its profiles if it is renamed, unless it
+    is a timer, or another method receives the same messages. A changed message type starts new profiles. Agents count
+    as copies if their names contain a digit, if they are named after their node, or if a node hosts more than ten
+    agents of their class.
+
     An incident has ``grown`` when its scope widens, when the worst deviation becomes about 2.5 times as large, or when
     a severe deviation spreads to a second node or to the fleet. If single readings are too noisy to show an anomaly,
     its value and range describe an average of up to 24 readings. After the first day, the range depends on the time of

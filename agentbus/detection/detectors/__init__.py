@@ -72,6 +72,10 @@ def make(name: str, values: int = 1) -> Detector:
 
     For several numbers, a univariate detector is wrapped in `EachValue`.
 
+    ``range``, ``mean-range`` and ``day-range`` score 0.5 for a value that is outside by 5% of the range, and ``ewma``
+    for 14 standard deviations. A snapshot takes 133 bytes for ``default``, 2.5 KB for ``best``, up to 8 KB for
+    ``novelty``, and 26 KB for ``half-space-trees``. Only ``day-range``, ``best`` and ``novelty`` use the timestamps.
+
     ``default``, ``best`` and ``novelty`` clip values to the range from -1e150 to 1e150. They treat NaN as a missing
     reading, which scores 0 and is not learned.
 
