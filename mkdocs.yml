@@ -55,9 +55,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/events.md
           - guides/event-log.md
           - guides/jobs.md
-          - guides/job-prices.md
           - guides/lifecycle.md
-          - guides/supervision.md
           - guides/middleware.md
           - guides/limits.md
           - guides/causes.md
@@ -73,7 +71,6 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/failed-turns.md
           - guides/timelines.md
           - guides/final-failures.md
-          - guides/priorities.md
           - guides/queries.md
           - guides/storage.md
           - guides/singletons.md

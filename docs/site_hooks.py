@@ -26,6 +26,8 @@ MERGED_GUIDES = {
     "hosted-agents": ("hosted-graphs", "hosted-approvals", "hosted-budgets", "hosted-adapters"),
     "identities": ("join-tokens",),
     "own-nats": ("nats-permissions",),
+    "jobs": ("job-prices",),
+    "lifecycle": ("supervision",),
 }
 """The former guides whose addresses redirect to each guide."""
 
