@@ -42,10 +42,11 @@ async def read_states(node: Speaker, entity: Entity, *, name: str | None = None)
     """Yield each key of an entity with its committed state, in no particular order. No copy needs to run.
 
     The result is not a snapshot. A key that exists during the whole iteration is yielded once, and a key that is
-    created or deleted meanwhile may be missing. A key that has only reminders has an empty state. The iterator holds
-    the names of a sixteenth of the keys in memory, about 16 MiB of small states, and one large state.
+    created or deleted meanwhile may be missing. The iterator holds the names of a sixteenth of the keys in memory,
+    about 16 MiB of small states, and one large state.
 
-    A singleton yields the key "state", unless its state is empty.
+    A key whose fields are all zero or empty counts as deleted, and is not yielded unless it has a pending reminder. To
+    list such keys, give the state a field that is always set. The key of a singleton is "state".
 
     With identities, the node needs the identity of an operator or of the entity. With sites, it must be connected to
     the entity's home site.

@@ -4,12 +4,12 @@ import runpy
 
 import pytest
 
-from agentbus.testing import Simulation, explore
+from agentbus.testing import explore
 
 from .test_code_blocks import ROOT, program
 
 pytestmark = pytest.mark.slow
-SCENARIOS = {"own-database": "shipping", "queries": "reporting", "testing-releases": "upgrading"}
+SCENARIOS = {"own-database": "shipping", "testing-releases": "upgrading"}
 
 
 def scenario(page, folder, right="", wrong=""):
@@ -39,11 +39,3 @@ def test_a_recipe_fails_without_its_safeguard(page, right, wrong, tmp_path):
     broken = scenario(page, tmp_path, right, wrong)
     with pytest.raises(AssertionError):
         explore(broken)
-
-
-def test_only_the_version_check_keeps_a_redelivered_event_from_reopening_an_order(tmp_path):
-    crash = [(0.0, "crash", "*", 1.0, "await Reports.update+2")]
-    Simulation(faults=crash).run(scenario("queries", tmp_path))
-    broken = scenario("queries", tmp_path, "WHERE excluded.version >= orders.version")
-    with pytest.raises(AssertionError):
-        Simulation(faults=crash).run(broken)

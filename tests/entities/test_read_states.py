@@ -5,7 +5,8 @@ from itertools import islice
 
 import pytest
 
-from agentbus.entities import _state_reader, read_states
+from agentbus import Message, rpc
+from agentbus.entities import Entity, _state_reader, read_states, reminder
 from agentbus.entities._codec import DeleteEntityKey, EntityKeyDeleted
 from agentbus.entities._model import bucket_name, entry_key, partition_of
 from agentbus.errors import AgentNotFound, ConfigurationError, ConnectionFailed, SchemaMismatch
@@ -42,6 +43,47 @@ async def test_states_are_read_and_converted_without_a_running_copy(sim):
     assert await states(web, **SECOND) == {"Zoë.*": Mills(mills=50), "new": Mills(mills=7)}
     with pytest.raises(SchemaMismatch, match="state_version 2"):
         await states(web)
+
+
+class Wallet(Message, package="zero_states"):
+    cents: int
+    owner: str
+
+
+class SetWallet(Message, package="zero_states"):
+    key: str
+    wallet: Wallet
+    remind: bool
+
+
+class Wallets(Entity):
+    state = Wallet
+
+    @rpc(SetWallet, Wallet, key="key")
+    async def set(self, request, ctx):
+        ctx.state = request.wallet
+        if request.remind:
+            ctx.remind("later", Wallet(), after_s=3600)
+        return ctx.state
+
+    @reminder(Wallet)
+    async def later(self, wallet, ctx):
+        pass
+
+
+@simulated
+async def test_key_whose_fields_are_all_zero_is_yielded_only_if_it_has_a_reminder(sim):
+    node = await sim.node("a", agents=[Wallets()])
+    for request in (
+        SetWallet(key="always zero", wallet=Wallet(cents=0)),
+        SetWallet(key="emptied", wallet=Wallet(cents=5)),
+        SetWallet(key="emptied", wallet=Wallet(cents=0)),
+        SetWallet(key="reminded", wallet=Wallet(cents=0), remind=True),
+        SetWallet(key="owned", wallet=Wallet(cents=0, owner="ann")),
+    ):
+        await node.request(request, Wallet, to="wallets")
+    found = {key: state async for key, state in read_states(node, Wallets())}
+    assert found == {"reminded": Wallet(), "owned": Wallet(owner="ann")}
 
 
 @simulated
