@@ -17,6 +17,8 @@ CODE_OR_LINK = re.compile(r"^```.*?^```$|`[^`\n]*`|\]\((?P<path>[^)#:\s]+)(?=[)#
 SEARCH_BOOSTS = {"guides/": 2, "deployment": 2, "upgrading": 2, "reference/": 0.2}
 """Search ranks the pages that explain a term above the pages that only use it."""
 MERGED_GUIDES = {
+    "entities": ("entity-steps",),
+    "state-upgrades": ("changing-turns",),
     "markets": ("economics", "auctions", "escrow", "hire"),
     "private-data": ("private-files", "genomes"),
     "gateways": ("gateway-mcp",),

@@ -45,7 +45,7 @@ def on_final_failure[F: Callable[..., Any]](handler: object) -> Callable[[F], F]
     as a failed turn. In an entity or a checkpointed agent, the hook of an event or a reminder can change the state.
     The hook is not called for a cancelled turn, or for work that agentbus has stopped for an operator's decision.
 
-    If the hook has had an effect, a plain retry of the work is refused. See docs/guides/final-failures.md.
+    If the hook has had an effect, a plain retry of the work is refused. See docs/guides/failed-turns.md.
 
     Args:
         handler: A durable `rpc`, a durable `on`, a `cron`, a `stored_job`, or an entity's event handler or reminder.

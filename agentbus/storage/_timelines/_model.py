@@ -14,17 +14,36 @@ from ..._text._secret_masking import mask_credentials
 class TimelineEntry:
     """One line of a `Timeline`. All times are in seconds since 1970, and empty fields do not apply to the entry.
 
+    A turn has these kinds of entries, with their statuses in brackets:
+
+    * ``request`` (``stored``, ``retried``): The turn was accepted. A retry's entries follow the failed turn's entries.
+    * ``run`` (``started``, ``resumed``): A node has started or replayed the handler.
+    * ``step`` (``running``, ``done``, ``failed``, ``cancelled``): A step, a request, a job or a durable event.
+    * ``attempt`` (``failed``): A call has failed because of an outage, and is tried again.
+    * ``sleep`` (``waiting``, ``done``): A call of `Context.sleep`.
+    * ``wait`` (``waiting``, ``done``, ``failed``, ``cancelled``): A call of `Context.receive`.
+    * ``signal`` (``received``, ``unread``): A signal was stored.
+    * ``hook`` (``running``, ``done``, ``failed``): The `on_final_failure` hook.
+    * ``end`` (``completed``, ``failed``, ``cancelled``): The turn has ended.
+
+    A step, a sleep or a wait that was open at the turn's end is ``unfinished``. If the journal of a failed turn is
+    gone, its retry shows the earlier steps as ``inherited``. A key has these kinds of entries:
+
+    * ``event`` (``waiting``, ``failed``, or else ``stored``): An event that is still in the log.
+    * ``attempt`` (``failed``): The event or the reminder that blocks the key has failed.
+    * ``failure`` (``dead letter`` and its number): An event or a reminder has become a dead letter.
+    * ``reminder`` (``pending``, ``repeating``): A reminder is set.
+
     Attributes:
         time_s: When it began, by the broker's clock. For a reminder, it is the due time.
-        kind: A turn has ``request``, ``run``, ``step``, ``attempt``, ``sleep``, ``wait``, ``signal``, ``hook`` and
-            ``end``. A key has ``event``, ``reminder``, ``attempt`` and ``failure``.
+        kind: One of the kinds above.
         name: The name of the step, the method or the reminder, or the type of the message.
-        status: Such as ``running``, ``done`` or ``failed``. The guide "Timelines" lists the values for each kind.
+        status: One of the statuses of its kind.
         ended_s: When a step, a sleep, a wait or a hook ended.
         due_s: When a sleep or a wait is due to end, or when the next attempt is due.
         node: The node that ran the handler or the step, or the sender of a message.
         attempts: The failed attempts so far.
-        winners: The agents that have completed the jobs of a step.
+        winners: The agents that have completed the jobs of a step, except for streamed jobs.
         error: The error's type and the start of its message.
         value: A message, or the result of a step if results were requested. A message of an unknown type is `bytes`.
     """

@@ -1,4 +1,4 @@
-"""A new release replays an unfinished turn, as docs/guides/changing-turns.md describes."""
+"""A new release replays an unfinished turn, as docs/guides/state-upgrades.md describes."""
 
 import asyncio
 

@@ -1,22 +1,12 @@
-# A payment in three steps
+"""A payment that calls its bank in steps, as docs/guides/entities.md describes, is exact under faults."""
 
-An [entity](entities.md) cannot roll back a call to your bank. To run a workflow with several such calls (a *saga*), give each call its own handler:
+import asyncio
 
-1. Make one external call, and pass `ctx.idempotency_key`, so that the service recognizes a repetition.
-2. Store the result in `ctx.state`.
-3. Continue with `ctx.remind(..., after_s=0)`.
+import pytest
 
-A reminder runs only after the transaction that set it has committed. A crash can therefore repeat the current step, with the same idempotency key, but never an earlier step.
-
-A [durable turn](turns.md) expresses such a workflow in one method. Choose an entity if the workflow must react to events at once, or if it can last longer than [a turn may](turns.md#limits). An entity's handlers also need not be deterministic.
-
-## Hold, confirm and capture
-
-This payment holds an amount on a card, asks the seller to confirm, and captures the amount. If the seller does not confirm within five seconds, a compensation releases the hold.
-
-```python
-from agentbus import Message, on, rpc
+from agentbus import Agent, Context, Message, on, rpc
 from agentbus.entities import Entity, EntityContext, reminder
+from agentbus.testing import Simulation, explore
 
 
 class Ordered(Message, package="pay"):
@@ -91,22 +81,6 @@ class Payments(Entity):
     @rpc(Status, Payment, key="order", read_only=True)
     async def status(self, ask: Status, ctx: EntityContext[Payment]) -> Payment:
         return ctx.state
-```
-
-* **Decide in one handler, and act in the next.** Handlers of events and requests can see state that is not committed yet. `confirm` and `time_out` only record the decision, so the bank never gets both a capture and a release.
-* **Start a timeout with `from_now=True`.** Otherwise, the timeout counts from the time at which the order was stored, and after an outage it can expire before the seller is asked.
-* **Give each payment its own key.** A failing step blocks its key until a retry succeeds or the step becomes a dead letter. `read_only=True` keeps the status readable meanwhile.
-* **Catch permanent errors**, such as a declined card, and continue with the compensation. A step that becomes a dead letter leaves the payment unfinished until you run `agentbus dead retry`.
-
-## Test it with faults
-
-[`explore`](explore.md) runs the scenario with crashes, pauses and broken connections. The bank must see each step exactly once.
-
-```python
-import asyncio
-
-from agentbus import Agent, Context
-from agentbus.testing import Simulation, explore
 
 
 class Bank:
@@ -142,10 +116,8 @@ async def payments(sim: Simulation) -> None:
         assert order == "tea" or status == "released"
 
 
-explore(payments, runs=5)  # use the default of 200 runs in your own tests
-print("each hold was captured or released, once")
-```
-
-```text title="Output"
-each hold was captured or released, once
-```
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("runs", [5, pytest.param(60, marks=pytest.mark.extended)])
+def test_the_payment_captures_or_releases_each_hold_once(runs):
+    explore(payments, runs=runs, seed=100)
