@@ -46,7 +46,7 @@ class Payment(Message, package="pay"):
 class Payments(Entity):
     state = Payment
 
-    def __init__(self, bank: "Bank") -> None:
+    def __init__(self, bank: Bank) -> None:
         self.bank = bank
 
     @on(Ordered, key="order")  # step 1
