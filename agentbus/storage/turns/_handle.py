@@ -178,7 +178,7 @@ class TurnHandle[R: Message]:
         return FollowedAnswer(self._speaker, self.id, self._reply, after, self._accepted)
 
     async def signal(self, message: Message, *, id: str | None = None) -> None:  # noqa: A002 - as in `submit`
-        """Store a message for the turn's `Context.receive`. No host has to run. See docs/guides/signals.md.
+        """Store a message for the turn's `Context.receive`. No host has to run. See docs/turn-rules.md#signals.
 
         In an entity, the signal is stored with the state. A repeated handler or turn sends it only once. The method's
         middleware does not see signals.
