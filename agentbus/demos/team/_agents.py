@@ -1,4 +1,4 @@
-"""The agents of the team. `docs/guides/team.md` builds a simpler version.
+"""The agents of the team.
 
 The planner streams one sentence before the plan and one after the results, so that even a slow model shows progress.
 """
