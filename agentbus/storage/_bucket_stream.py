@@ -71,9 +71,15 @@ class BucketStream:
 
     async def load_revisions(self, bucket: str) -> None:
         """Read the offsets of `revisions`. `bucket` is the name without the realm. Raises `StorageFailed`."""
+        if has_offsets(bucket):
+            self.revisions = await self.read_offsets()
+
+    async def read_offsets(self) -> Revisions:
+        """Return the offsets that restores have recorded for the stream. Raises `StorageFailed`."""
         read_metadata = getattr(self._transport, "_stream_metadata", None)  # Only NATS has backups.
-        if read_metadata is not None and has_offsets(bucket):
-            self.revisions = Revisions.from_metadata(self.name, await read_metadata(self.name, self.timeout_s))
+        if read_metadata is None:
+            return NEVER_RESTORED
+        return Revisions.from_metadata(self.name, await read_metadata(self.name, self.timeout_s))
 
     @property
     def batches_are_slow(self) -> bool:

@@ -11,7 +11,8 @@ revisions, even those that an earlier restore of the same backup has given out.
 A bucket that the backup lacks may have given out revisions too. The restore therefore also records an offset in the
 realm's stream of seen events, and each bucket that is created later copies that offset.
 
-The buckets of agentbus's own features have no offsets, because those features also read their streams directly.
+The buckets of agentbus's own features have no offsets, because those features also read their streams directly. The
+bucket ``checkpoints`` records them nevertheless, but applies them only to the fencing tokens that singletons receive.
 """
 
 from __future__ import annotations
@@ -31,8 +32,13 @@ _OWN_BUCKET = re.compile(rf"checkpoints|{GATEWAY_BUCKET}|{ENTITY_PREFIX}.+|escro
 
 
 def has_offsets(bucket: str) -> bool:
-    """Return whether a restore gives an offset to the bucket with this name, which lacks the realm."""
+    """Return whether the revisions of the bucket with this name, which lacks the realm, include offsets."""
     return not _OWN_BUCKET.fullmatch(bucket)
+
+
+def records_offsets(bucket: str) -> bool:
+    """Return whether a restore records an offset for the bucket with this name, which lacks the realm."""
+    return bucket == "checkpoints" or has_offsets(bucket)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +99,7 @@ async def with_realm_offset(
     """
     read_metadata = getattr(transport, "_stream_metadata", None)  # Only NATS has backups.
     bucket = spec.name.removeprefix(f"KV_{realm}_")
-    if read_metadata is None or not makes_streams(transport) or bucket == spec.name or not has_offsets(bucket):
+    if read_metadata is None or not makes_streams(transport) or bucket == spec.name or not records_offsets(bucket):
         return spec
     metadata = await read_metadata(seen_spec(realm, 1).name, timeout_s)
     return replace(spec, metadata={**spec.metadata, KEY: metadata[KEY]}) if KEY in metadata else spec

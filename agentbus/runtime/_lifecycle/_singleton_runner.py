@@ -92,7 +92,7 @@ class SingletonRunner(AgentRunner):
 
     @property
     def fencing_token(self) -> int | None:
-        return self._token
+        return None if self._token is None else self._lease.fencing_token_of(self._token)
 
     def refusal(self, text: str) -> Busy:
         return super().refusal(text) if self.state == "running" else NotStarted(text)
@@ -166,6 +166,8 @@ class SingletonRunner(AgentRunner):
         self._token = self._lease.token
         for worker in self.workers.values():
             worker.reset()
+        await self._lease.load_offsets()
+        self._still_starting()
         await self._begin_term()
         self._still_starting()
         await self._bring_up(rebuild=rebuild)
@@ -174,7 +176,7 @@ class SingletonRunner(AgentRunner):
         await self._subscribe()
         self._failing_until_s = -inf
         self._run()
-        self.log.info("this node runs the singleton", fencing_token=self._token)
+        self.log.info("this node runs the singleton", fencing_token=self.fencing_token)
         if self._lease.token != self._token or not self._lease.eligible:
             self._end_term("the lease ended while the agent was starting")
 

@@ -39,7 +39,7 @@ from ...transports.nats._protocol_parser import encode_headers
 from ...transports.nats._snapshots import Json, call, list_streams, request, until_replicated
 from ...transports.nats._stream_configuration import without_rollups
 from ...transports.nats._transport import NatsTransport
-from .._revisions import Revisions, has_offsets
+from .._revisions import Revisions, records_offsets
 from ._consumer_positions import restore_consumers
 from ._file import BackupReader, SavedMessage, SavedStream
 from ._restored_limits import age_limits, enlarge, initial_size
@@ -280,7 +280,7 @@ async def _stage(
         await call(transport, f"STREAM.UPDATE.{stream.name}", config | staging)
     if stream.name in (f"agentbus_{realm}_log", f"agentbus_{realm}_history"):
         config["metadata"] = with_mark(metadata, end, backup.ended_s, backup.states_s)
-    elif stream.name.startswith(buckets := f"KV_{realm}_") and has_offsets(stream.name.removeprefix(buckets)):
+    elif stream.name.startswith(buckets := f"KV_{realm}_") and records_offsets(stream.name.removeprefix(buckets)):
         revisions = Revisions.from_metadata(stream.name, metadata)
         now_s = max(time.time(), backup.ended_s)
         config["metadata"] = metadata | revisions.metadata_after_restore(max(end, last_change), now_s)

@@ -37,7 +37,8 @@ from ...agents._instance_behaviors import definition_of
 from ...errors import Closed, ConfigurationError, Conflict
 from ...messaging._sites._site_placement import site_of
 from .._key_value_bucket import Bucket
-from .._store_access import check_writable, get_confirmed
+from .._revisions import NEVER_RESTORED, has_offsets
+from .._store_access import check_writable, get_confirmed, stream_of
 from .._store_interface import Entry
 from ..checkpoints._checkpointed_agent import CheckpointedAgent, open_checkpoint_bucket
 from ._codec import decode
@@ -79,6 +80,7 @@ class SingletonLease:
         self._closed = False
         self._tasks: list[asyncio.Task[None]] = []
         self._replaced_token: int | None = None
+        self._offsets = NEVER_RESTORED  # those that the revisions of the bucket do not include
         self._start_s = min(start_s, MAX_START_S)
         self._may_block = _has_own_start_hooks(agent)
         self.eligible = True
@@ -140,7 +142,7 @@ class SingletonLease:
 
     @property
     def token(self) -> int | None:
-        """The fencing token, or None if the lease is not held or may have been taken over."""
+        """The revision that has acquired the lease, or None if the lease is not held or may have been taken over."""
         if (
             self._election is None
             or not (lease := self._election.leadership).sure
@@ -148,6 +150,15 @@ class SingletonLease:
         ):
             return None
         return lease.token
+
+    async def load_offsets(self) -> None:
+        """Prepare `fencing_token_of` for a new term. Raises `StorageFailed`."""
+        if not has_offsets(self.bucket.name.removeprefix(f"{self._bus.subjects.realm}_")):
+            self._offsets = await stream_of(self.bucket).read_offsets()
+
+    def fencing_token_of(self, token: int) -> int:
+        """Return the number that the agent gets for a `token`. It also exceeds the numbers that a restore has lost."""
+        return self._offsets.of(token)
 
     @property
     def confirmed(self) -> bool:

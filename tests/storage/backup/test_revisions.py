@@ -12,7 +12,7 @@ from agentbus.storage import Bucket, Put
 from agentbus.storage._revisions import KEY, Revisions
 from agentbus.transports.nats._snapshots import call
 from harness.waiting import until
-from tests.runtime.singletons.till import PlainTill, pay
+from tests.runtime.singletons.till import PlainTill, Till, booked, pay
 
 from .conftest import back_up, connected, restore, streams_of
 
@@ -125,6 +125,26 @@ async def test_checkpointed_agent_continues_and_is_rolled_back_in_a_restored_buc
         await rollback.read_current()
         await rollback.put_back(rollback.current)
     assert await book(new.url, OwnTill(), 3) == [1, 2, 3]
+
+
+async def token_of_next_holder(url, realm, kind):
+    async with Node(url, realm=realm, agents={"till": kind()}) as node:
+        return (await booked(node)).token
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "is_in_backup"), [(Till, True), (Till, False), (OwnTill, True)])
+async def test_fencing_token_exceeds_the_tokens_that_a_restore_has_lost(old, new, realm, file, kind, is_in_backup):
+    async with connected(old.url) as transport:
+        await Bucket.open(transport, "other", realm=realm)
+    tokens = [await token_of_next_holder(old.url, realm, kind)] if is_in_backup else []
+    await back_up(old.url, realm, file)
+    tokens.append(await token_of_next_holder(old.url, realm, kind))
+    for _ in range(2):
+        await erase(new.url, realm)
+        await restore(new.url, file)
+        tokens += [await token_of_next_holder(new.url, realm, kind) for _ in range(2)]
+    assert tokens == sorted(set(tokens))
 
 
 def test_edited_offsets_stop_the_bucket():
