@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 from .. import _upward as upward
 from .._support._storage_defaults import STORAGE_S
 from ..agents._cross_thread_calls import in_loop
+from ..agents._enclosing_permits import check_wait_for_turn
 from ..agents._handler_context import bus_of
 from ..agents._request_and_gather import Speaker
 from ..agents._streamed_replies import Answer
@@ -163,6 +164,7 @@ class TurnHandle[R: Message]:
 
         The chunks of a streaming method are joined by its agent, which must be running, and needs a `join` function.
         """
+        check_wait_for_turn(self._address.agent, may_park=isinstance(self._speaker, TurnContext))
         if isinstance(ctx := self._speaker, TurnContext):
             return await ctx.step(f"result of {self._address}", self._parked_result, patience_s=0)
         return await in_loop(self._speaker._port(), self._result)
@@ -175,6 +177,10 @@ class TurnHandle[R: Message]:
         Args:
             after: The number of chunks to skip.
         """
+        check_wait_for_turn(self._address.agent, may_park=False)
+        return self._answer(after)
+
+    def _answer(self, after: int) -> Answer[R]:
         return FollowedAnswer(self._speaker, self.id, self._reply, after, self._accepted)
 
     async def signal(self, message: Message, *, id: str | None = None) -> None:  # noqa: A002 - as in `submit`
@@ -268,7 +274,7 @@ class TurnHandle[R: Message]:
             pause_s = min(2 * pause_s, POLL_S)
 
     async def _result(self) -> R:
-        async with self.follow() as answer:
+        async with self._answer(0) as answer:
             chunks = [chunk async for chunk in answer]
         return await self._joined(chunks)
 

@@ -155,3 +155,81 @@ async def test_a_turn_frees_its_slot_for_a_turn_that_it_has_submitted(sim):
     web = await start(sim, family(call), "ab")
     await asyncio.gather(*(ask(web, timeout_s=30) for _ in range(6)))
     assert (len(service.finished), service.most_running) == (6, 2)
+
+
+async def await_child(agent, ctx):
+    await (await ctx.submit(type(agent).child, Detail(), to="api")).result()
+
+
+async def follow_child(agent, ctx):
+    child = await ctx.submit(type(agent).child, Detail(), to="api")
+    async with child.follow() as answer:
+        assert [part async for part in answer] == [Detail()]
+
+
+def parent(wait, *, is_durable, place):
+    """An agent whose method `ask` holds a slot while it waits for a turn that needs the limit `api`."""
+
+    class Api(Agent):
+        api = limit(running=1)
+        own = {"middleware": (api,), "unnamed": (limit(running=1),)}.get(place, ())
+
+        @rpc(Lookup, Lookup, durable=is_durable, middleware=own)
+        async def ask(self, lookup, ctx):
+            if place == "step":
+                await ctx.step("wait", wait, self, ctx, limit=self.api)
+            else:
+                await wait(self, ctx)
+            return lookup
+
+        @rpc(Detail, Detail, durable=True)
+        async def child(self, detail, ctx):
+            await ctx.step("call", list, limit=self.api)
+            return detail
+
+    return Api
+
+
+@pytest.mark.parametrize(
+    ("wait", "is_durable", "place"),
+    [
+        (await_child, True, "step"),
+        (await_child, False, "step"),
+        (await_child, False, "middleware"),
+        (follow_child, True, "middleware"),
+    ],
+)
+@simulated
+async def test_work_with_a_slot_cannot_wait_for_a_submitted_turn_of_its_agent(sim, wait, is_durable, place):
+    web = await start(sim, parent(wait, is_durable=is_durable, place=place), "ab")
+    with pytest.raises(HandlerFailed, match="slot of the limit 'api' of 'api' waits for a turn of the same agent"):
+        await ask(web, timeout_s=30)
+
+
+@simulated
+async def test_work_may_wait_for_a_submitted_turn_that_cannot_use_its_limit(sim):
+    web = await start(sim, parent(await_child, is_durable=False, place="unnamed"), "a")
+    assert await ask(web, "done", timeout_s=30) == Lookup(text="done")
+
+
+@simulated
+async def test_work_with_a_slot_may_wait_for_a_submitted_turn_of_another_agent(sim):
+    class Other(Agent):
+        @rpc(Detail, Detail, durable=True)
+        async def work(self, detail, ctx):
+            return detail
+
+    async def wait(agent, ctx):
+        await (await ctx.submit(Other.work, Detail(), to="other")).result()
+
+    web = await start(sim, parent(wait, is_durable=True, place="step"), "a")
+    await web.add(Other(), name="other")
+    assert await ask(web, "done", timeout_s=30) == Lookup(text="done")
+
+
+@simulated
+async def test_a_turn_also_frees_its_slot_if_it_awaits_a_submitted_turn_within_a_step(sim):
+    web = await start(
+        sim, family(lambda agent, ctx: ctx.step("wait", await_child, agent, ctx), terms={"running": 1}), "a"
+    )
+    assert await ask(web, "done", timeout_s=30) == Lookup(text="done")
