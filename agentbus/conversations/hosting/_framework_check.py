@@ -26,6 +26,15 @@ _REQUIRED: dict[str, dict[str, tuple[str, ...]]] = {
         "agents:Handoff._agent_ref": (),
         "agents:OpenAIChatCompletionsModel._fetch_response": (),
         "agents.models.chatcmpl_stream_handler:ChatCmplStreamHandler.handle_stream": ("response", "stream"),
+        "agents.run_internal.tool_execution:_invoke_function_tool_with_metadata": (
+            "function_tool",
+            "context",
+            "arguments",
+            "on_timed_return",
+        ),
+        "agents.tool:_FunctionToolInvocationResult": ("is_sdk_generated_error",),
+        "agents.tool:_invoke_function_tool_with_metadata": (),
+        "agents.tool:maybe_invoke_function_tool_failure_error_function": ("error",),
     },
 }
 

@@ -33,6 +33,7 @@ from ..sessions._history_trimming import NO_RESULT, UNDECIDED
 from ..tools._argument_defaults import with_defaults
 from ..tools._result_formatting import whole_text_of
 from ._openai_model import FORMAT, ITEMS, ForwardingModel
+from ._openai_tools import HOSTED_RUN, RemoteInvoker
 from ._pauses import decide, stored_pause
 from ._turn import Adapter, HostedTurn
 
@@ -55,6 +56,7 @@ class OpenAIAdapter(Adapter):
     async def run(self, turn: HostedTurn) -> None:
         given: Any = turn.options.get("run_config") or self._config
         config = given if isinstance(given, RunConfig) else RunConfig(**given)
+        HOSTED_RUN.set(turn)
         await _Run(turn, self._agent, config, keep_handoffs=self._keep_handoffs).answer()
 
 
@@ -233,9 +235,7 @@ def _arguments(item: Any) -> Item:
 
 
 def _tool(turn: HostedTurn, offer: ToolDefinition) -> FunctionTool:
-    async def call(context: Any, arguments: str) -> str:
-        return await turn._call(turn._box, offer.name, arguments, context.tool_call_id)
-
+    call = RemoteInvoker(turn, offer.name)
     return FunctionTool(offer.name, offer.description, dict(offer.schema), call, strict_json_schema=False)
 
 
