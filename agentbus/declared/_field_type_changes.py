@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import logging
 import struct
-from collections.abc import Container, Iterator
+from collections.abc import Container
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor as Field
@@ -23,20 +23,20 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from ..errors import SchemaMismatch
 from ._descriptor_compatibility import TIMESTAMP, is_repeated
 from ._merged_view import MergedView, UnknownFields
+from ._wire_format import FIXED32, FIXED64, GROUP, LENGTH, VARINT, read_varint, varint, wire_fields
 
-_VARINT, _FIXED64, LENGTH, _GROUP, _FIXED32 = 0, 1, 2, 3, 5
 _WIRE_TYPES: dict[int, int] = {
-    **dict.fromkeys((Field.TYPE_DOUBLE, Field.TYPE_FIXED64, Field.TYPE_SFIXED64), _FIXED64),
+    **dict.fromkeys((Field.TYPE_DOUBLE, Field.TYPE_FIXED64, Field.TYPE_SFIXED64), FIXED64),
     **dict.fromkeys((Field.TYPE_STRING, Field.TYPE_BYTES, Field.TYPE_MESSAGE), LENGTH),
-    **dict.fromkeys((Field.TYPE_FLOAT, Field.TYPE_FIXED32, Field.TYPE_SFIXED32), _FIXED32),
-    Field.TYPE_GROUP: _GROUP,
+    **dict.fromkeys((Field.TYPE_FLOAT, Field.TYPE_FIXED32, Field.TYPE_SFIXED32), FIXED32),
+    Field.TYPE_GROUP: GROUP,
 }
 """The wire type of each field type that is not a varint."""
 _STORED_AS = {
-    _VARINT: "an integer, a bool or an enum",
-    _FIXED64: "a float",
+    VARINT: "an integer, a bool or an enum",
+    FIXED64: "a float",
     LENGTH: "a string, bytes, a list or a message",
-    _FIXED32: "a 32-bit number",
+    FIXED32: "a 32-bit number",
 }
 _warned: set[str] = set()
 
@@ -113,20 +113,20 @@ def _converted(descriptor: Any, data: bytes, path: str) -> bytes:
 
 def _converted_field(field: Any, wire_type: int, value: bytes, path: str) -> bytes | None:
     """Return the field's new bytes with its tag, or None if the stored bytes are right."""
-    expected = _WIRE_TYPES.get(field.type, _VARINT)
+    expected = _WIRE_TYPES.get(field.type, VARINT)
     tag = varint(field.number << 3 | expected)
     if wire_type == LENGTH and field.type == Field.TYPE_MESSAGE:
         inner = _converted(field.message_type, value, path)
         return tag + varint(len(inner)) + inner
     if wire_type == expected or (wire_type == LENGTH and is_repeated(field)):
         return None
-    if wire_type == _VARINT and field.type == Field.TYPE_DOUBLE:
+    if wire_type == VARINT and field.type == Field.TYPE_DOUBLE:
         number = read_varint(value, 0)[0]
         number -= 2**64 if number >= 2**63 else 0
         if float(number) == number:
             return tag + struct.pack("<d", number)
         raise _conflict(path, "an integer that no float can hold exactly")
-    if wire_type == _FIXED64 and field.type == Field.TYPE_INT64:
+    if wire_type == FIXED64 and field.type == Field.TYPE_INT64:
         real: float = struct.unpack("<d", value)[0]
         if real.is_integer() and -(2**63) <= real < 2**63:
             return tag + varint(int(real) % 2**64)
@@ -160,43 +160,6 @@ def without_fields(descriptor: Any, data: bytes, removed: Container[tuple[str, i
         if field is not None and wire_type == LENGTH and field.type == Field.TYPE_MESSAGE:
             inner = without_fields(field.message_type, value, removed)
             pieces.append(varint(number << 3 | LENGTH) + varint(len(inner)) + inner)
-        elif field is not None or wire_type == _GROUP or (descriptor.full_name, number) not in removed:
+        elif field is not None or wire_type == GROUP or (descriptor.full_name, number) not in removed:
             pieces.append(whole)
     return b"".join(pieces)
-
-
-def wire_fields(data: bytes) -> Iterator[tuple[int, int, bytes, bytes]]:
-    """Yield the number, the wire type, the value and the whole bytes of each field in data that protobuf has parsed."""
-    end = 0
-    while end < len(data):
-        start = end
-        tag, value_start = read_varint(data, start)
-        wire_type = tag & 7
-        if wire_type == _VARINT:
-            end = read_varint(data, value_start)[1]
-        elif wire_type == LENGTH:
-            length, value_start = read_varint(data, value_start)
-            end = value_start + length
-        elif wire_type in (_FIXED64, _FIXED32):
-            end = value_start + (8 if wire_type == _FIXED64 else 4)
-        else:
-            end = len(data)  # a group of proto2 has no length, so the rest of the message stays as it is
-        yield tag >> 3, wire_type, data[value_start:end], data[start:end]
-
-
-def read_varint(data: bytes, start: int) -> tuple[int, int]:
-    """Return a varint's value and the position after it. Raises `DecodeError` if it has no end within 10 bytes."""
-    value = 0
-    for index, byte in enumerate(data[start : start + 10]):
-        value |= (byte & 0x7F) << 7 * index
-        if byte < 0x80:
-            return value % 2**64, start + index + 1
-    raise DecodeError("The message ends inside a number.")
-
-
-def varint(value: int) -> bytes:
-    written = bytearray()
-    while value > 0x7F:
-        written.append(value & 0x7F | 0x80)
-        value >>= 7
-    return bytes([*written, value])

@@ -11,6 +11,7 @@ and protobuf alone can tell that a later message holds nothing else.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from itertools import islice
 from typing import Any, NamedTuple
 
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
@@ -20,9 +21,13 @@ from google.protobuf.message_factory import GetMessageClass
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from ._descriptor_compatibility import is_repeated
+from ._wire_format import wire_fields
 
 MAX_ADDED = 256
 """The view declares at most this many added fields, so that senders cannot make it grow without end."""
+SAMPLE = 256
+"""The number of unknown values that Python reads before protobuf removes all further values of the same fields."""
+MAX_SAMPLES = 8
 _RESERVED_NUMBERS = range(19_000, 20_000)
 _UNCHECKED: dict[int, Any] = {Field.TYPE_STRING: Field.TYPE_BYTES, Field.TYPE_ENUM: Field.TYPE_INT32}
 """Types with the same wire type, whose values protobuf does not validate."""
@@ -74,7 +79,7 @@ class MergedView:
             (each.descriptor.full_name, number): _BY_WIRE_TYPE[wire_type]
             for each in harmless
             for number, wire_type in each.wire_types.items()
-            if wire_type in _BY_WIRE_TYPE and number not in _RESERVED_NUMBERS
+            if _can_declare(number, wire_type)
         }
         added = {**found, **self._added}
         if len(self._added) < len(added) <= MAX_ADDED:
@@ -82,16 +87,49 @@ class MergedView:
             self._kind = None
 
 
+def _can_declare(number: int, wire_type: int) -> bool:
+    return wire_type in _BY_WIRE_TYPE and number not in _RESERVED_NUMBERS
+
+
 def _collect(descriptor: Any, merged: Any, path: str) -> Iterator[UnknownFields]:
+    """Yield the unknown fields at each path. This clears the known fields of `merged`."""
     fields = descriptor.fields_by_number
     declared = [(fields[field.number], value) for field, value in merged.ListFields() if field.number in fields]
-    unknown: Any = UnknownFieldSet(merged)
-    if wire_types := {each.field_number: each.wire_type for each in unknown}:
-        has_extension = any(start <= each < end for start, end in descriptor.extension_ranges for each in wire_types)
-        yield UnknownFields(path, descriptor, wire_types, bool(declared) or has_extension)
     for field, value in declared:
         if field.type == Field.TYPE_MESSAGE:
             yield from _collect(field.message_type, value, f"{path}.{field.name}")
+    if wire_types := _unknown_wire_types(merged):
+        has_extension = any(start <= each < end for start, end in descriptor.extension_ranges for each in wire_types)
+        yield UnknownFields(path, descriptor, wire_types, bool(declared) or has_extension)
+
+
+def _unknown_wire_types(merged: Any) -> dict[int, int]:
+    """Return the wire type of each unknown field, by its number. This clears the known fields of `merged`.
+
+    An added field has a value in every row. We therefore read only a sample in Python, and parse the unknown values
+    again with a class that declares the fields of the sample. Only the values of other fields remain unknown.
+    """
+    found: dict[int, int] = {}
+    for _ in range(MAX_SAMPLES):
+        for field, _value in merged.ListFields():
+            merged.ClearField(field.name)
+        data = merged.SerializeToString()
+        sample = [(number, wire_type) for number, wire_type, _, _ in islice(wire_fields(data), SAMPLE)]
+        if len(sample) < SAMPLE:
+            break
+        found.update(sample)
+        merged = _flat_class(dict(sample)).FromString(data)
+    unknown: Any = UnknownFieldSet(merged)
+    return found | {each.field_number: each.wire_type for each in unknown}
+
+
+def _flat_class(wire_types: Mapping[int, int]) -> Any:
+    file = FileDescriptorProto(name="view.proto", syntax="proto2")
+    view = file.message_type.add(name="View0")
+    for number, wire_type in wire_types.items():
+        if _can_declare(number, wire_type):
+            _declare(view, number, _BY_WIRE_TYPE[wire_type])
+    return _first_class(file)
 
 
 def _view_class(root: Any, added: _Added) -> Any:
@@ -112,6 +150,10 @@ def _view_class(root: Any, added: _Added) -> Any:
         for (type_name, number), field_type in added.items():
             if type_name == descriptor.full_name:
                 _declare(view, number, field_type)
+    return _first_class(file)
+
+
+def _first_class(file: FileDescriptorProto) -> Any:
     pool = DescriptorPool()
     pool.Add(file)
     return GetMessageClass(pool.FindMessageTypeByName("View0"))

@@ -24,8 +24,8 @@ from ._class_parser import FOLDER
 from ._codec import MAX_BYTES, Declaration, declaration_of, decode, encode, field_at
 from ._comparison import CHECKED, CONVERTED, Conversions, Difference, difference, replacement
 from ._field_lists import MAX_FIELDS, EntityField
-from ._field_type_changes import LENGTH, read_varint, varint, wire_fields
 from ._message_base_class import Message as DeclaredMessage
+from ._wire_format import LENGTH, read_varint, varint, wire_fields
 
 MAX_DEPTH = 100
 """Protobuf refuses to parse a message that is nested more deeply."""

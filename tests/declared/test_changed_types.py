@@ -7,6 +7,7 @@ import os
 import pickle
 import subprocess
 import sys
+import tracemalloc
 from itertools import count
 
 import pytest
@@ -14,8 +15,8 @@ from google.protobuf.descriptor_pb2 import FieldOptions
 from google.protobuf.message import DecodeError
 
 from agentbus import Message, Time, from_dict, to_dict
-from agentbus.declared._field_type_changes import varint
-from agentbus.declared._merged_view import MAX_ADDED
+from agentbus.declared._merged_view import MAX_ADDED, MAX_SAMPLES, SAMPLE
+from agentbus.declared._wire_format import varint
 from agentbus.errors import SchemaMismatch
 
 _versions = count()
@@ -140,6 +141,29 @@ def test_an_added_field_costs_no_python_call_for_each_row(shape, caplog):
     forwarded = kind.FromString(many).SerializeToString()
     assert to_dict(declare(item=str, price=newer).FromString(forwarded))["price"] == value([row] * 200)
     assert not caplog.records
+
+
+@pytest.mark.parametrize("shape", ["list", "map", "deep"])
+def test_the_first_message_with_an_added_field_creates_no_object_for_each_row(shape):
+    newer, value = rows_of(shape, note=str)
+    rows = 40 * SAMPLE
+    data = stored(newer, value([{"name": "a", "note": "x"}] * rows))
+    kind = declare(item=str, price=rows_of(shape)[0])
+    tracemalloc.start()
+    try:
+        kind.FromString(data)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 60 * rows  # An object for each unknown value would take over 100 bytes.
+
+
+@pytest.mark.parametrize("added", [1, 3, MAX_SAMPLES + 1])
+def test_one_changed_value_is_found_behind_many_values_of_added_fields(added):
+    unknown = b"".join((varint(number << 3) + b"\x01") * 2 * SAMPLE for number in range(1, added + 1))
+    kind = declare(item=str, price=float, at=Time)
+    assert kind.FromString(unknown + stored(int, 12)).price == 12.0
+    assert kind.FromString(unknown).SerializeToString() == unknown
 
 
 @pytest.mark.parametrize("shape", ["list", "map", "deep"])

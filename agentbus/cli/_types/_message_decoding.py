@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError
 
 from agentbus._support._subjects import type_name
 from agentbus._text._terminal_escaping import json_text, printable, printable_lines
-from agentbus.declared._field_type_changes import read_varint
+from agentbus.declared._wire_format import read_varint
 from agentbus.errors import SchemaMismatch
 from agentbus.messaging._encoding._inbound_message import PART, PARTS, header, is_json
 from agentbus.messaging._encoding._serialization import PLAIN, SEALED, Frame, LastPart, decode_frame, full_name
