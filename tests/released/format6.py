@@ -15,7 +15,7 @@ from agentbus.conversations import Ask, Model, Part, tool
 from agentbus.entities import Entity, reminder
 from agentbus.errors import HandlerFailed, Refused
 from agentbus.middleware import dedupe
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 from .facts import finish
 from .format5 import WAIT_S, command, office
@@ -279,8 +279,8 @@ class Assistant(Agent):
 
 
 async def store_parked_turn(node, text):
-    from agentbus.storage.turns._journal_store import JournalStore
-    from agentbus.storage.turns._parked_turns import read_wait
+    from agentbus._turns._journal_store import JournalStore
+    from agentbus._turns._parked_turns import read_wait
 
     async def is_parked():
         wait = await read_wait(await node.bus.shared(JournalStore).bucket(), "assistant", reply.id)

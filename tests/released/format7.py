@@ -25,7 +25,7 @@ from agentbus.errors import HandlerFailed
 from agentbus.membership import Membership
 from agentbus.security import Identity
 from agentbus.storage import Bucket, CheckpointedAgent
-from bench._harness.waiting import poll_until
+from harness.waiting import poll_until
 
 from .facts import finish
 from .format5 import WAIT_S, command, office
@@ -322,7 +322,7 @@ async def leave_turn(node, name):
 
 async def store_turns(node, operator, clerk):
     from agentbus._inspection._turns import TurnFinder
-    from agentbus.storage.turns import _sleeping
+    from agentbus._turns import _sleeping
 
     async def is_retrying():
         [turn] = await finder.find("turn-retrying")
