@@ -13,6 +13,7 @@ import os
 import socket
 import struct
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from email.utils import formatdate
 from functools import lru_cache, partial
@@ -47,6 +48,8 @@ class WebServer:
     """Serves an ASGI application until `stop`. It installs no signal handlers and sends no lifespan events.
 
     A handler can cut its connection with ``request.state.abort()``, so that a partial body cannot look complete.
+    A handler that has read its body needs no task that waits for a disconnect. ``request.state.when_receivable(f)``
+    calls ``f`` once there is a reason to call `receive` again, and returns a function that withdraws ``f``.
 
     Args:
         app: The application, usually from `web_app`.
@@ -171,6 +174,7 @@ class _GuardedProtocol(H11Protocol):
         self._application, self.app = self.app, self._run
         self._transports, self._max_connections, self._patience_s = transports, max_connections, patience_s
         self._refused = False
+        self._receivers: dict[Callable[[], None], None] = {}  # See `_when_receivable`.
         self._received = self._unsent = 0
         self._read_at = self._written_at = self.loop.time()
 
@@ -194,6 +198,7 @@ class _GuardedProtocol(H11Protocol):
         super().connection_lost(exc)
         self._unset_keepalive_if_required()
         self.app = self._application  # `_run` refers to this object. See there why a cycle matters.
+        self._wake_receivers()
 
     def data_received(self, data: bytes) -> None:
         if self._refused:
@@ -205,6 +210,19 @@ class _GuardedProtocol(H11Protocol):
         if self._received >= PROGRESS_BYTES and self.conn.our_state is not h11.DONE:
             self._received, self._read_at = 0, self.loop.time()
         super().data_received(data)
+        self._wake_receivers()
+
+    def _when_receivable(self, callback: Callable[[], None]) -> Callable[[], object]:
+        self._receivers[callback] = None
+        # uvicorn pauses after a large body or a pipelined request. Only `receive` resumes, and reveals a disconnect.
+        if self.cycle.disconnected or self.flow.read_paused:
+            self._wake_receivers()
+        return partial(self._receivers.pop, callback, None)
+
+    def _wake_receivers(self) -> None:
+        while self._receivers:
+            callback, _ = self._receivers.popitem()
+            callback()
 
     def on_response_complete(self) -> None:
         self._received, self._read_at = 0, self.loop.time()
@@ -242,10 +260,11 @@ class _GuardedProtocol(H11Protocol):
 
     async def _run(self, scope: Any, receive: Any, send: Any) -> None:
         scope["state"]["abort"] = self._abort
+        scope["state"]["when_receivable"] = self._when_receivable
         try:
             await self._application(scope, receive, send)
         except asyncio.CancelledError:
             self._abort()  # The task ends here. uvicorn would log its cancellation as an error.
         finally:
             # This object keeps the scope. `short_pauses` may have frozen both, and frozen cycles are rarely collected.
-            del scope["state"]["abort"]
+            del scope["state"]["abort"], scope["state"]["when_receivable"]

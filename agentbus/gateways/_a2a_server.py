@@ -117,7 +117,7 @@ class _A2aEndpoint:
         return SlowResponse(partial(self._run, request))
 
     async def _stream(self, request: Request, scope: Scope, receive: Receive, send: Send) -> None:
-        await (await while_connected(receive, partial(self._run, request)))(scope, receive, send)
+        await (await while_connected(scope, receive, partial(self._run, request)))(scope, receive, send)
 
     async def _run(self, request: Request) -> Response:
         response: Response = await self._endpoint(request)

@@ -136,7 +136,7 @@ class _McpEndpoint:
     async def _call(self, request: Request, call: types.JSONRPCRequest, version: str, send: Send) -> None:
         stream, key = _CallStream(request, call, send), _key(request, call.id)
         await send({"type": "http.response.start", "status": 200, "headers": list(STREAM_HEADERS)})
-        async with until_disconnected(request.receive) as self._cancels[key]:
+        async with until_disconnected(request.scope, request.receive) as self._cancels[key]:
             try:
                 with Keepalive(lambda: stream.write(WAITING)):
                     await stream.send(await self._reply(stream, call, version))

@@ -82,11 +82,14 @@ class Keepalive:
 
 
 @asynccontextmanager
-async def until_disconnected(receive: Receive) -> AsyncGenerator[Callable[[], None]]:
+async def until_disconnected(scope: Scope, receive: Receive) -> AsyncGenerator[Callable[[], None]]:
     """Cancel the block quietly when the client disconnects, or when the yielded function is called.
 
-    The request's body must have been read.
+    The request's body must have been read. Most clients stay, so the task that awaits the disconnect starts only when
+    the server reports that something has happened on the connection.
     """
+    limit = asyncio.timeout(None)
+    watcher: asyncio.Task[None] | None = None
 
     def interrupt() -> None:
         if not limit.expired():
@@ -97,7 +100,11 @@ async def until_disconnected(receive: Receive) -> AsyncGenerator[Callable[[], No
             pass
         interrupt()
 
-    limit, watcher = asyncio.timeout(None), spawn(watch(), "disconnect")
+    def start_watching() -> None:
+        nonlocal watcher
+        watcher = spawn(watch(), "disconnect")
+
+    withdraw = scope["state"]["when_receivable"](start_watching)
     try:
         async with limit:
             yield interrupt
@@ -105,7 +112,8 @@ async def until_disconnected(receive: Receive) -> AsyncGenerator[Callable[[], No
         if not limit.expired():
             raise
     finally:
-        watcher.cancel()
+        withdraw()
+        cancel(watcher)
 
 
 class _Body:
@@ -122,9 +130,9 @@ class _Body:
         await self._send({"type": "http.response.body", "body": data, "more_body": more})
 
 
-async def while_connected(receive: Receive, work: Callable[[], Awaitable[Response]]) -> Response:
+async def while_connected(scope: Scope, receive: Receive, work: Callable[[], Awaitable[Response]]) -> Response:
     """Return the response of `work`, which is cancelled if the client leaves."""
-    async with until_disconnected(receive):
+    async with until_disconnected(scope, receive):
         return await work()
     return Response(status_code=499)
 
@@ -166,14 +174,14 @@ class SlowResponse:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         body = _Body(send, SLOW_HEADERS)
         now = asyncio.get_running_loop().time
-        silent_until = now() + SILENT_SHARE * read_timeout_s(scope) - KEEPALIVE_S
+        began_s = now()
 
         async def keep_alive() -> None:
-            if now() > silent_until:
+            if now() - began_s > SILENT_SHARE * read_timeout_s(scope) - KEEPALIVE_S:
                 await body.write(b"\n")
 
         with Keepalive(keep_alive):
-            response = await while_connected(receive, self._work)
+            response = await while_connected(scope, receive, self._work)
         if not body.started:
             await response(scope, receive, send)
         elif response.status_code == 200:
@@ -202,7 +210,7 @@ class EventStream:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         body = _Body(send, STREAM_HEADERS)
-        async with until_disconnected(receive), aclosing(self._events):
+        async with until_disconnected(scope, receive), aclosing(self._events):
             try:
                 with Keepalive(lambda: body.write(WAITING)) as keepalive:
                     async for data in self._events:
