@@ -26,9 +26,13 @@ print(*sys.modules)
 UNUSED = {
     "agentbus._turns",
     "agentbus.bidding._buyer",
+    "agentbus.bidding._codec",
     "agentbus.entities",
     "agentbus.messaging._durable._trimming._trimmer",
+    "agentbus.runtime._durable._backlog_poller",
+    "agentbus.runtime._durable._durable_consumer",
     "agentbus.runtime._durable._durable_worker",
+    "agentbus.runtime._jobs._award_inbox",
     "agentbus.runtime._jobs._bidder",
     "agentbus.security",
     "agentbus.storage",

@@ -24,7 +24,6 @@ from ...messaging._requests._ping import PingCall
 from ...messaging._requests._redelivery import STANDBY_S
 from .._behaviors._behavior_worker import BehaviorWorker
 from .._behaviors._running_handlers import RunningHandlers
-from ._nested_work import NestedTurns, bidding_for_nested_jobs
 from ._singleton_runner import SingletonRunner
 
 POLL_S = 0.25
@@ -59,6 +58,8 @@ class _NestedCalls:
         self._draining: set[str] = set()  # the senders whose pings have found no subscription
 
     async def serve(self) -> None:
+        from ._nested_work import NestedTurns, bidding_for_nested_jobs
+
         redirector = self._runner.redirector
         turns = NestedTurns(self._runner, self._continues_own_chain)
         try:
