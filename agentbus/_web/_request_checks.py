@@ -204,7 +204,7 @@ class _BodyCheck:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
-            receive = replay_body(await self._read(Request(scope, receive)), receive)
+            receive = replay_body(await self._read(scope, receive), receive)
         except ClientDisconnect:
             return
         except HTTPException as error:
@@ -212,24 +212,38 @@ class _BodyCheck:
             return
         await self._app(scope, receive, send)
 
-    async def _read(self, request: Request) -> bytes:
-        max_bytes: int = request.scope.get(BODY_LIMIT, self._max_bytes)
-        too_large = f"the body is larger than {max_bytes:,} bytes. Send less in one request"
-        announced = int(request.headers.get("content-length", 0))
-        if announced > max_bytes and "expect" in request.headers:
-            raise HTTPException(413, too_large)
-        body, chunks = bytearray(), request.stream()
-        async for chunk in chunks:
+    async def _read(self, scope: Scope, receive: Receive) -> bytes:
+        max_bytes: int = scope.get(BODY_LIMIT, self._max_bytes)
+        headers = Headers(scope=scope)
+        announced = int(headers.get("content-length", 0))
+        if announced > max_bytes and "expect" in headers:
+            raise _too_large(max_bytes)
+        body = bytearray()
+        has_more = True
+        while has_more:
+            chunk, has_more = await _next_chunk(receive)
             body += chunk
             if max(announced, len(body)) > max_bytes:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(DISCARD_S):
-                        async for _ in chunks:
-                            pass
-                raise HTTPException(413, too_large)
+                        while has_more:
+                            _, has_more = await _next_chunk(receive)
+                raise _too_large(max_bytes)
         if _is_too_deep(whole := bytes(body)):
             raise HTTPException(400, f"the JSON is nested more than {MAX_JSON_DEPTH} levels deep. Send flatter data")
         return whole
+
+
+async def _next_chunk(receive: Receive) -> tuple[bytes, bool]:
+    """Return the next chunk of a body, and whether more follow. Raises `ClientDisconnect`."""
+    message = await receive()
+    if message["type"] == "http.disconnect":
+        raise ClientDisconnect
+    return message.get("body", b""), message.get("more_body", False)
+
+
+def _too_large(max_bytes: int) -> HTTPException:
+    return HTTPException(413, f"the body is larger than {max_bytes:,} bytes. Send less in one request")
 
 
 def _is_too_deep(body: bytes) -> bool:
