@@ -91,7 +91,8 @@ def parsing(rounds: int) -> list[bool]:
         first_s = cpu_s(calls[0])
         ours_s, theirs_s = alternate(calls, rounds, max(1, 10_000 // count))
         if not results:  # Only the first message with a new field is examined in Python.
-            report(f"parsing the first message with an added field, {len(data):,} bytes", first_s, theirs_s)
+            what = f"parsing the first message with an added field, {len(data):,} bytes"
+            results.append(report(what, first_s, theirs_s, 8))
         results.append(report(f"parsing with a field added to each row, {len(data):,} bytes", ours_s, theirs_s, 8))
     return results
 

@@ -18,11 +18,13 @@ class Endless:
 
     def __init__(self, *, starts_late=False):
         self.starts_late = starts_late
+        self.has_started = asyncio.Event()
         self.has_read = asyncio.Event()
         self.has_ended = asyncio.Event()
         self.new_tasks = None
 
     async def __call__(self, scope, receive, send):
+        self.has_started.set()
         await Request(scope, receive).body()
         self.has_read.set()
         if self.starts_late:
@@ -38,7 +40,10 @@ class Endless:
 async def client_that_leaves(app, request):
     async with WebServer(app) as server, asyncio.timeout(30):
         _, writer = await asyncio.open_connection("127.0.0.1", urlsplit(server.url).port)
-        writer.write(request)
+        head, separator, rest = request.partition(b"\r\n\r\n")
+        writer.write(head + separator)
+        await app.has_started.wait()  # The server pauses reading only if the rest arrives during `receive`.
+        writer.write(rest)
         await app.has_read.wait()
         yield writer
         writer.close()
