@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator, Mapping
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import cache, partial
-from typing import Any
+from typing import Any, cast
 
 from .. import _upward as upward
 from .._concurrency._platform import raise_open_file_limit
@@ -16,7 +16,7 @@ from .._concurrency._tasks import background, cancel, spawn
 from ..agents._agent import Agent
 from ..agents._behavior_specs import is_cron_request
 from ..collector import short_pauses
-from ..errors import AgentStopped, ConfigurationError, NotConnected, ServerFailed, StorageFailed
+from ..errors import AgentStopped, ConfigurationError, DefinitionError, NotConnected, ServerFailed, StorageFailed
 from ..messaging._encoding._serialization import full_name
 from ..observability._log_setup import configure as configure_logs
 from ..observability._loggers import get_logger
@@ -62,7 +62,7 @@ def _log_ignored_run() -> None:
 
 
 def run(
-    *agents: Agent,
+    *agents: Agent | Mapping[str, Agent],
     url: str | None = None,
     realm: str | None = None,
     name: str | None = None,
@@ -77,6 +77,7 @@ def run(
     anything.
 
     Args:
+        agents: the agents, or one mapping from name to agent, as in ``run({"north": Shop(), "south": Shop()})``.
         url: as for `Node`.
         realm: as for `Node`.
         name: as for `Node`.
@@ -92,8 +93,7 @@ def run(
     if _importing.get():
         _log_ignored_run()
         return
-    for agent in agents:
-        check_agent(agent, "run(...)")
+    hosted = _checked_agents(agents)
     _check_no_loop()
     configure_logs()
 
@@ -104,7 +104,7 @@ def run(
 
     async def main() -> None:
         nonlocal name
-        node = Node(url, realm=realm, name=name, identity=identity, agents=agents, healing=healing)
+        node = Node(url, realm=realm, name=name, identity=identity, agents=hosted, healing=healing)
         name = node.name
         if healing and not restarts.possible:
             node.log.warning(
@@ -125,6 +125,20 @@ def run(
         if not (healing and restarts.possible and (isinstance(error, RestartRequested) or restarts.node)):
             raise
         restarts.restart(name or "", error)
+
+
+def _checked_agents(arguments: tuple[Agent | Mapping[str, Agent], ...]) -> tuple[Agent, ...] | Mapping[str, Agent]:
+    """Converts the arguments of `run` to the ``agents=`` of `Node`. Raises `DefinitionError`."""
+    mappings = [each for each in arguments if isinstance(each, Mapping)]
+    if not mappings:
+        for agent in arguments:
+            check_agent(agent, "run(...)")
+        return cast("tuple[Agent, ...]", arguments)
+    if len(arguments) > 1:
+        raise DefinitionError("run() takes either agents or one mapping. Put all agents into one dict, with names.")
+    for name, agent in mappings[0].items():
+        check_agent(agent, f"run({{{name!r}: ...}})", alone=True)
+    return mappings[0]
 
 
 def _log_agents(node: Node, options: str) -> None:

@@ -43,6 +43,9 @@ def a_node(agents: Any) -> Node:
     [
         (lambda: run(Shop), "write run(Shop())"),
         (lambda: run([Shop(), Shop()]), "write run(Shop(), Shop())"),
+        (lambda: run({"a": Shop}), "write run({'a': Shop()})"),
+        (lambda: run(Shop(), {"a": Shop()}), "Put all agents into one dict"),
+        (lambda: run({"a": Shop()}, {"b": Shop()}), "Put all agents into one dict"),
         (lambda: run(Shop(), "memory://x"), "a URL is not an agent, and is passed as url="),
         (lambda: a_node([Shop]), "Shop is a class, not an agent: write agents=[Shop()]"),
         (lambda: a_node([Shop(), [Shop()]]), "write agents=[Shop()]"),
