@@ -37,6 +37,11 @@ def morning_plan(town: Town, calls: Mapping[int, int], seed: int) -> list[list[i
     return plan(town, [order for order in known if not obstacle(town, order, town.places[DEPOT].opens)], seed)
 
 
+async def ask_to_trade(node: Node, van: str, now: int) -> None:
+    """With the id, a van that restarts during its trade repeats it, and learns which stops it has given away."""
+    await node.request(Van.trade, Trade(now=now), to=van, id=f"trade-{now}", timeout_s=600)
+
+
 def drive(town: Town, planned: list[list[int]], calls: Mapping[int, int], *, trade: bool, breakdown: bool) -> Day:
     """Simulate a day that begins with the planned routes."""
     vans = {f"van-{n + 1}": Van(town, planned[n] if n < len(planned) else []) for n in range(town.vans)}
@@ -62,7 +67,7 @@ def drive(town: Town, planned: list[list[int]], calls: Mapping[int, int], *, tra
                 await offer(node, order, now)
             elif kind == "trade":
                 for name in vans:
-                    await node.request(Van.trade, Trade(now=now), to=name, timeout_s=600)
+                    await ask_to_trade(node, name, now)
             else:
                 day.broken = max(vans, key=lambda name: len(vans[name].open_stops(town.noon)))
                 for stop in (await node.request(Van.break_down, Breakdown(now=now), to=day.broken)).numbers:

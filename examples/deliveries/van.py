@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from itertools import pairwise
 
-from agentbus import Agent, Context, Message, NoBids, cooperative, rpc
+from agentbus import Context, Message, NoBids, cooperative, rpc
+from agentbus.storage import CheckpointedAgent
 
 from .town import DEPOT, Town
 
@@ -30,8 +32,11 @@ class Orders(Message, package="examples.deliveries"):
     numbers: list[int]
 
 
-class Van(Agent):
-    """A leg is begun once its time has passed. Begun legs never change, so a loaded parcel stays in its van."""
+class Van(CheckpointedAgent):
+    """A leg is begun once its time has passed. Begun legs never change, so a loaded parcel stays in its van.
+
+    Each handler stores the route before it replies. After a restart, the stored route replaces the planned one.
+    """
 
     def __init__(self, town: Town, planned: Sequence[int]) -> None:
         self.town = town
@@ -40,6 +45,14 @@ class Van(Agent):
         morning = town.places[DEPOT].opens
         for order in planned:
             self.route = self.schedule([*self.open_stops(morning), order], morning) or self.route
+
+    def snapshot(self) -> bytes:
+        return json.dumps({"route": self.route, "broken": self.broken}).encode()
+
+    def restore(self, state: bytes) -> None:
+        stored = json.loads(state)
+        self.route = [(place, leaves) for place, leaves in stored["route"]]
+        self.broken = stored["broken"]
 
     @cooperative(Pickup, Orders)
     async def pick_up(self, job: Pickup, ctx: Context) -> Orders:

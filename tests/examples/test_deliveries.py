@@ -1,5 +1,6 @@
 """The deliveries example, on small generated towns."""
 
+import asyncio
 import json
 import sys
 from dataclasses import replace
@@ -7,13 +8,15 @@ from xml.etree import ElementTree
 
 import pytest
 
+from agentbus import NoBids
+from agentbus.testing import Simulation
 from examples.deliveries import planner
 from examples.deliveries.__main__ import main
 from examples.deliveries.check import check
-from examples.deliveries.dispatch import drive, morning_plan
+from examples.deliveries.dispatch import ask_to_trade, drive, morning_plan
 from examples.deliveries.instance import read
 from examples.deliveries.town import Place, Town, calls, generate
-from examples.deliveries.van import Van
+from examples.deliveries.van import Breakdown, Orders, Pickup, Van
 
 WINDOWS = "TIME_WINDOW_SECTION\n1 0 200\n2 10 100\n3 10 100\n4 0 20\n"
 INSTANCE = f"""NAME : small
@@ -74,6 +77,48 @@ def test_a_van_on_its_way_home_takes_no_order():
     van = Van(town, [1])
     assert van.with_order([], 2, 90) == [(1, 0), (2, 90), (0, 90)]
     assert van.with_order([], 2, 91) is None
+
+
+@pytest.mark.parametrize("end", ["stop", "abort"])
+def test_a_restarted_van_keeps_its_accepted_orders_and_its_breakdown(end):
+    town = generate(1, 3)
+
+    async def scenario(sim):
+        office = await sim.node("office")
+        node = await sim.node("first", agents=[Van(town, [1])])
+        await office.delegate(Pickup(order=2, now=0), Orders)
+        await getattr(node, end)()
+
+        node = await sim.node("second", agents=[Van(town, [1])])
+        stops = await office.request(Van.break_down, Breakdown(now=0), to="van", timeout_s=60)
+        assert sorted(stops.numbers) == [1, 2]
+        await getattr(node, end)()
+
+        await sim.node("third", agents=[van := Van(town, [1])])
+        await sim.until(lambda: van.broken)
+        with pytest.raises(NoBids):
+            await office.delegate(Pickup(order=3, now=0), Orders)
+
+    Simulation().run(scenario)
+
+
+def test_a_van_that_crashes_during_its_trade_keeps_no_stop_that_it_has_given_away():
+    places = [Place(0, 0, 0, 1000), *[Place(10, 0, 0, 900)] * 2]
+    town = Town(places, [[0, 100, 100], [100, 0, 0], [100, 0, 0]], vans=2, capacity=1)
+
+    async def scenario(sim):
+        buyer, successor = Van(town, [2]), Van(town, [1])
+        office = await sim.node("office", agents={"buyer": buyer})
+        await sim.node("first", agents={"seller": Van(town, [1])})
+        await sim.node("second", agents={"seller": successor})
+        sim.link(delay_s=(0.01, 0.01))
+        trade = asyncio.create_task(ask_to_trade(office, "seller", 0))
+        await sim.until(lambda: 1 in buyer.open_stops(0), every_s=0.005)
+        sim.crash("first")
+        await trade
+        assert (sorted(buyer.open_stops(0)), successor.open_stops(0)) == ([1, 2], [])
+
+    Simulation().run(scenario)
 
 
 def test_a_fleet_that_is_too_small_refuses_orders():
