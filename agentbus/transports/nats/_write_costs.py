@@ -11,6 +11,7 @@ after a multiple of the time that its renewal costs.
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import dataclass
 from math import ceil, inf
 from statistics import median_low
 
@@ -24,10 +25,21 @@ BATCH_FILES_S = 0.001
 """The assumed time for the temporary files of a batch, until a batch has been timed."""
 MARGIN = 1.25
 """The factor by which a group must be faster, because its writes also wait for each other."""
+RETURN_S = 0.002
+"""The time that even a quick writer needs from an acknowledgement to its next write."""
 SAMPLES = 5
 RENEWAL = 50
 """An estimate is used for this many times the duration of its renewal."""
 LONGEST_PAUSE_S = 64.0
+
+
+@dataclass(frozen=True, slots=True)
+class Gathering:
+    """A wait for more writes. It ends when the waiting writes have reached `count` or `weight`, or at `until_s`."""
+
+    count: int
+    weight: int
+    until_s: float
 
 
 class WriteCosts:
@@ -59,6 +71,20 @@ class WriteCosts:
     def batches_are_slow(self) -> bool:
         """Whether two single writes in a row take less time than a batch, which is false for a distant server."""
         return self._round_trip_s < (BATCH_SYNCS - 2) * min(self.single_s, self.group_s / BATCH_SYNCS) + BATCH_FILES_S
+
+    def gathering_s(self, gathering: Gathering, now: float, count: int, weight: int) -> float:
+        """Return how long `count` writes with this total weight should wait for the next write.
+
+        The wait delays each of them, and saves each missing write half a group on average. Some writers never return,
+        because their work continues in another stream, so many writes must not wait long for a few.
+        """
+        arrived = max(count / gathering.count, weight / gathering.weight)
+        if arrived >= 1:
+            return 0.0
+        left_s = gathering.until_s - now
+        if weight < self.fewest:
+            return left_s
+        return min(left_s, max(RETURN_S, self.group_s / 2 * (1 - arrived) / arrived))
 
     def time_singles(self, now: float, took_s: float, weight: int, round_trip_s: float) -> None:
         """Record the time of a single write. `weight` includes the unanswered writes that were sent before it."""

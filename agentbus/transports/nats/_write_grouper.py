@@ -33,7 +33,7 @@ from time import perf_counter  # The clock of uvloop has only milliseconds.
 from ..._concurrency._tasks import cancel
 from ...errors import AgentBusError
 from ._jetstream_api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
-from ._write_costs import WriteCosts
+from ._write_costs import NEVER, Gathering, WriteCosts
 from ._write_group import GroupableWrite, WriteGroup
 
 ANSWER_S = 1.0
@@ -69,9 +69,14 @@ class WriteGrouper:
         self._is_timed_final = False  # whether an answer has arrived since, which ends a wave of writes
         self._group: WriteGroup | None = None  # the group that the held writes wait for
         self._reply = ""  # the reply subject of the latest group
-        self._wanted_weight = 0  # while more writes are awaited, the weight that ends the wait
+        self._gathering: Gathering | None = None  # the further writes that the held writes wait for
         self._timer: asyncio.TimerHandle | None = None  # ends the wait for the group, or for more writes
         self._is_check_due = False
+
+    @property
+    def is_grouping(self) -> bool:
+        """Whether the next write will probably join a group."""
+        return self._timer is not None and self.costs.fewest < NEVER
 
     def submit(self, write: GroupableWrite) -> None:
         """Send a write now or soon. The caller must call `end` when the attempt has ended."""
@@ -120,24 +125,35 @@ class WriteGrouper:
     def _check(self) -> None:
         """Decide whether the held writes are sent now, or wait for more."""
         self._is_check_due = False
-        if self._group is not None or self._held_weight < self._wanted_weight:
+        if self._group is not None:
             return
-        total = self._held_weight + self._alone_weight
-        if self._timer is None and 0 < self._held_weight < self.costs.fewest <= total:
+        if self._gathering is not None:
+            self._wait(self._gathering)
+        elif 0 < self._held_weight < self.costs.fewest <= self._held_weight + self._alone_weight:
             # The server is busy with earlier writes anyway, and their writers may write again.
-            self._gather(total, self._alone_weight * self.costs.single_s)
+            self._gather(len(self._alone), self._alone_weight, self._alone_weight * self.costs.single_s)
         else:
             self._send_held()
 
-    def _gather(self, weight: int, wait_s: float) -> None:
-        self._wanted_weight = weight
-        self._timer = self._loop.call_later(min(wait_s, LONGEST_GATHERING_S), self._send_held)
+    def _gather(self, count: int, weight: int, wait_s: float) -> None:
+        """Wait for further writes of this number or this weight."""
+        until_s = perf_counter() + min(wait_s, LONGEST_GATHERING_S)
+        self._gathering = Gathering(len(self._held) + count, self._held_weight + weight, until_s)
+        self._wait(self._gathering)
+
+    def _wait(self, gathering: Gathering) -> None:
+        wait_s = self.costs.gathering_s(gathering, perf_counter(), len(self._held), self._held_weight)
+        if wait_s > 0:
+            cancel(self._timer)
+            self._timer = self._loop.call_later(wait_s, self._send_held)
+        else:
+            self._send_held()
 
     def _stop_waiting(self) -> None:
         cancel(self._timer)
         self._timer = None
         self._group = None
-        self._wanted_weight = 0
+        self._gathering = None
 
     def _send_held(self) -> None:
         """Send the held writes up to the end of the first group that pays."""
@@ -199,7 +215,7 @@ class WriteGrouper:
             if group is self._group:
                 self._stop_waiting()
                 self.costs.time_group(now, None if sent_s is None else now - sent_s, group.weight)
-                self._gather(self._held_weight + group.weight, self.costs.group_s / 2)  # Its writers may write again.
+                self._gather(len(group.writes), group.weight, self.costs.group_s / 2)  # Its writers may write again.
         elif group is self._group:
             self.costs.refuse_group(now)
             self._send_again(group, is_open=answer.outcome is ApiOutcome.DENIED)
