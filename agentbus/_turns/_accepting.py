@@ -27,7 +27,7 @@ from ._journal_writer import key_of
 from ._lost_journals import renew_unclaimed
 from ._submitted_events import SubmittedEvents
 from ._submitting import other_request
-from ._turn_receipts import chosen_receipt_key
+from ._turn_receipts import begin_with_receipt, chosen_receipt_key
 from ._turn_runner import FRESH_S, has_started
 
 
@@ -159,8 +159,9 @@ async def _create(ctx: Context, bucket: Bucket, asked: TurnAsked, spec: RpcSpec,
     journal = await bus_of(ctx).shared(JournalStore).journal(ctx.me, asked.id, admission_of(ctx, spec.name, asked))
     await admit_start(ctx, asked, journal)
     try:
-        await journal.begin(receipt.owner, receipt.place)
-        await bucket.update(receipt.place, receipt.SerializeToString(), revision)
+        if revision or not await begin_with_receipt(bucket, journal, receipt.owner, receipt):
+            await journal.begin(receipt.owner, receipt.place)
+            await bucket.update(receipt.place, receipt.SerializeToString(), revision)
     except StorageFull as error:  # Unlike this error, `StorageFailed` lets the event wait.
         raise StorageFailed(f"turn {asked.id} waits until there is room: {error}") from error
 

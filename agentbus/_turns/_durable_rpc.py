@@ -251,8 +251,7 @@ async def _asked(
     receipt = TurnReceipt(began_in_format_8=True)
     has_started = False
     if identified is not None:
-        await _begin(ctx, turn, scope.owner, admission, identified.receipt_key)
-        receipt, has_started = await identified.assign(turn, scope.owner)
+        receipt, has_started = await _assign(ctx, identified, turn, scope.owner, admission)
         turn = receipt.turn
     requester = receipt if receipt.sender else ctx  # A turn keeps its sender if another sender reopens it.
     asked = TurnAsked(
@@ -292,6 +291,18 @@ async def _asked(
         raise
     _announce(ctx, note(detached=detached))
     return JournalReader(feeds, bucket, turn, reply, agent=ctx.me, feed=feed), is_own
+
+
+async def _assign(
+    ctx: Context, identified: IdentifiedRequest, turn: str, owner: str, admission: bytes
+) -> tuple[TurnReceipt, bool]:
+    """Create the journal of a request that has an id, and return the result of `IdentifiedRequest.assign`."""
+    with _permission_hint(ctx):
+        receipt = await identified.begin_new(turn, owner, admission)
+    if receipt is not None:
+        return receipt, False
+    await _begin(ctx, turn, owner, admission, identified.receipt_key)
+    return await identified.assign(turn, owner)
 
 
 async def _publish(

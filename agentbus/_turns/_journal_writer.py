@@ -100,17 +100,22 @@ class TurnJournal:
         self._failed: AgentBusError | None = None
         self._read_ahead: ReplayState | None = None  # the result of `read_ahead`, until the next read or the claim
 
+    def first_value(self, owner: str, receipt_key: str) -> Put:
+        """Return the write that creates the journal."""
+        value = encode_owner(owner, turn=self._turn, reader_inbox=self._inbox, receipt_key=receipt_key)
+        return Put(f"{self._key}.0", value + self._admission, 0)
+
     async def begin(self, owner: str = "", receipt_key: str = "") -> bool:
         """Write the first value unless it exists. Return False if a caller of an earlier release has chosen this id.
 
         Raises `StorageFull` and the other errors of the store.
         """
-        value = encode_owner(owner, turn=self._turn, reader_inbox=self._inbox, receipt_key=receipt_key)
+        put = self.first_value(owner, receipt_key)
         while True:
             with suppress(Conflict):  # the request is repeated, or the network has delivered it twice
-                await self._store.create(f"{self._key}.0", value + self._admission)
+                await self._store.create(put.key, put.value)
                 return True
-            if (first := (await read_confirmed(self._store, f"{self._key}.0"))[1]) is not None:
+            if (first := (await read_confirmed(self._store, put.key))[1]) is not None:
                 return not decode_owner(first, self._what)[1]
 
     async def exists(self) -> bool:

@@ -1,7 +1,7 @@
 """Finds the turn of a request that has an id, and lets a reopened turn inherit its steps.
 
 A receipt maps the id to its latest turn. It changes only by compare-and-set, so concurrent repetitions agree on
-one turn. A turn's journal is created before its receipt, so a receipt without a journal counts as removed.
+one turn. A receipt is never created before its journal, so a receipt without a journal counts as removed.
 
 A turn always has the id of the message that started it. The journal of a message that joins another turn only refers to
 that turn, so that `follow` and `cancel` work with the id of any repetition.
@@ -21,7 +21,8 @@ from ..messaging._bus import Bus
 from ..messaging._encoding._idempotency import chosen_request_id
 from ..messaging._encoding._serialization import MessageId
 from ..storage._key_value_bucket import Bucket
-from ..storage._store_access import get_confirmed, read_confirmed
+from ..storage._store_access import get_confirmed, read_confirmed, stream_of
+from ..storage._store_interface import Put
 from ..transports._format_version import migration_time_s
 from ._addresses import plain_receipt_key, receipt_key
 from ._codec import TurnAsked, TurnReceipt, decode, encode_joined
@@ -92,6 +93,15 @@ class IdentifiedRequest:
     async def is_known(self) -> bool:
         """Return whether an earlier request with this id has become a turn."""
         return await get_confirmed(await self._journals.bucket(), self._place) is not None
+
+    async def begin_new(self, own: str, owner: str, admission: bytes) -> TurnReceipt | None:
+        """Try `begin_with_receipt` for a new turn with the id `own`. If the result is None, use `assign`."""
+        if self._may_have_earlier_turn:
+            return None
+        receipt = self._new_receipt(own)
+        journal = await self._journals.journal(self._ctx.me, own, admission)
+        self.is_first = await begin_with_receipt(await self._journals.bucket(), journal, owner, receipt)
+        return receipt if self.is_first else None
 
     async def assign(self, own: str, owner: str) -> tuple[TurnReceipt, bool]:
         """Return the receipt of the turn that answers this request, and whether that turn has started.
@@ -212,6 +222,20 @@ class IdentifiedRequest:
         for entry in self.earlier_entries:
             replay.read(entry)
         return replay
+
+
+async def begin_with_receipt(bucket: Bucket, journal: TurnJournal, owner: str, receipt: TurnReceipt) -> bool:
+    """Create a journal and its receipt in one atomic write, if that write can join a group of other writes.
+
+    Outside a group, an atomic write is slower than two single writes. The result is False if nothing was stored,
+    for that reason or because one of the keys has been used.
+    """
+    if stream_of(bucket).is_grouping:
+        with suppress(Conflict):
+            receipt_write = Put(receipt.place, receipt.SerializeToString(), 0)
+            await bucket.commit([journal.first_value(owner, receipt.place), receipt_write])
+            return True
+    return False
 
 
 async def chosen_receipt_key(
