@@ -6,7 +6,6 @@ import secrets
 from collections import deque
 from contextlib import suppress
 from hashlib import blake2s
-from typing import cast
 
 from ...errors import AgentBusError
 from ...messaging._bus import Bus
@@ -66,9 +65,9 @@ class FinishedEvents:
 
     async def close(self) -> None:
         """List the remaining events of a worker that has stopped."""
-        if self.has_any:
+        transport = self._bus.transport
+        if self.has_any and isinstance(transport, Inspecting):
             with suppress(AgentBusError):
-                transport = cast("Inspecting", self._bus.transport)
                 position = await transport.consumer_position(self._streams.log, self._consumer, timeout_s=TIMEOUT_S)
                 await self.update(position, is_urgent=True)
 
