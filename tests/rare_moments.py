@@ -49,7 +49,7 @@ async def lose_at_leader(node, sequence):
     async def find(stream, filters, after):
         return message if after < sequence else None
 
-    node.transport._lost_by_leader = find
+    node.transport.lost_by_leader = find
 
 
 def mark_restore(monkeypatch, module, node, *, end, backup_s):

@@ -31,6 +31,7 @@ from ..storage.leases._holder_liveness import HolderLiveness
 from ..storage.leases._leader_election import LeaderElection, is_renewed, open_election_bucket
 from ..storage.leases._name_lease import NameLease
 from ..transports._domains import DomainTransport, uplink_hint
+from ..transports._extensions import extensions_of
 from ..transports._interface import last_confirmed, makes_streams
 from ..transports._unguessable_ids import unguessable_id
 
@@ -80,6 +81,7 @@ __all__ = [
     "TurnWaiter",
     "wake_turn",
     "working",
+    "extensions_of",
     "fail_if_stranded",
     "is_parking",
     "awaiting_turns",

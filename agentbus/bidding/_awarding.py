@@ -38,6 +38,7 @@ from ..messaging._requests._accepted_request_tracking import BEAT_S
 from ..messaging._requests._heartbeat_monitor import LONGEST_SILENCE_S, SILENCE_S
 from ..messaging._requests._pending_calls import RequestCall
 from ..messaging._requests._quarantine import is_quarantined, quarantine_error
+from ..transports._extensions import extensions_of
 from ._award_replies import AwardCall, RepeatedAwardCall, ResultStream, StreamingAwardCall
 from ._buyer_decisions import BuyerDecisions
 from ._codec import (
@@ -353,8 +354,7 @@ class AwardSender(RequestCall, ABC):
             self._cancel(bidder)
             award_call.fail(quarantine_error(name_of(bidder)))
             return
-        was_denied: Callable[[str], bool] | None = getattr(bus.transport, "was_denied", None)
-        if award_call.responders is None and was_denied is not None and was_denied(inbox):
+        if award_call.responders is None and extensions_of(bus.transport).was_denied(inbox):
             remedy = f"Allow this node to publish to {bus.subjects.realm}.in.>"
             award_call.fail(Unauthorized(f"the broker has denied the award to {name_of(bidder)!r}. {remedy}"))
             return

@@ -17,7 +17,7 @@ from agentbus._concurrency._backoff import backoff_s
 
 from .._concurrency._tasks import OwnedTasks, cancel_and_wait, spawn
 from .._lowlevel import HealingHooks, Withdrawal, bus_of, full_name, is_from_node, is_from_own_node, node_local, site_of
-from .._lowlevel.storage import DurableStreams, last_confirmed
+from .._lowlevel.storage import DurableStreams, extensions_of, last_confirmed
 from .._support._peer_roles import fails_over, is_service
 from .._support._storage_defaults import HUB
 from .._support._subjects import Subjects, check_name, node_of
@@ -138,7 +138,7 @@ async def _can_store(ctx: Context, timeout_s: float) -> bool:
     """Return whether this node reaches its only server, or else a majority of the servers that store a stream."""
     with suppress(AgentBusError, TimeoutError):
         async with asyncio.timeout(timeout_s):
-            if getattr(ctx.transport, "clustered", False):
+            if extensions_of(ctx.transport).clustered:
                 streams = DurableStreams(ctx.transport, Subjects(ctx.realm), StreamLimits())
                 await streams.ensure_seen()
                 await last_confirmed(ctx.transport, streams.seen, f"{ctx.realm}.seen.{bus_of(ctx).node}.none")

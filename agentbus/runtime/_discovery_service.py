@@ -27,6 +27,7 @@ from ..messaging._pipeline._causality_log import CauseHistory
 from ..messaging._sites._site_placement import site_of
 from ..observability._process_usage import process_usage
 from ..peers import Peer, PeerId
+from ..transports._extensions import extensions_of
 from ..transports._interface import Headers, Subscription, Transport
 from ._causality_queries import CauseResponder
 from ._discovery_protocol import (
@@ -286,7 +287,7 @@ class DiscoveryService:
 
     def _outages(self) -> dict[str, object]:
         """Returns the field for the node's failing writes. The history cannot carry them, because it is stored too."""
-        outage = getattr(self._transport, "write_outage", None)
+        outage = extensions_of(self._transport).write_outage
         return {} if outage is None else {"outages": {"storage": asdict(outage)}}
 
     def _may_answer(self, reply: str) -> bool:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from ..errors import Unauthorized
 from ..messaging._bus import Bus
+from ..transports._extensions import extensions_of
 from ._clock_check import ClockCheck
 from ._lifecycle._agent_runner import AgentRunner
 from ._lifecycle._singleton_runner import SingletonRunner
@@ -19,9 +20,9 @@ def why_not_ready(bus: Bus, identity: NodeIdentity | None, runners: Iterable[Age
         return bus.shared(ClockCheck).problem or signing_problem(bus) or _halted_voter(bus) or _idle_agents(runners)
     if getattr(identity, "expired", False):
         return IDENTITY_EXPIRED
-    if getattr(bus.transport, "refusal", None) is not None:
+    if extensions_of(bus.transport).refusal is not None:
         return "the broker refuses the node's identity"
-    return getattr(bus.transport, "_rejection", "") or "the broker is not reachable"
+    return extensions_of(bus.transport).last_rejection or "the broker is not reachable"
 
 
 def signing_problem(bus: Bus) -> str:

@@ -101,5 +101,5 @@ class StorageCheck:
                 await self._on_outdated()
             configs = await read_configs(transport, [log], timeout_s)
         if log in configs:
-            transport._migration_time_s = migration_time_in(configs[log])  # pyright: ignore[reportPrivateUsage]
+            transport.migration_time_s = migration_time_in(configs[log])
         self._has_passed = True

@@ -9,6 +9,7 @@ from functools import partial
 
 from .._support._storage_defaults import IMPOSSIBLE_SEQUENCE, STORAGE_S
 from ..errors import Conflict, Unauthorized
+from ..transports._extensions import extensions_of
 from ..transports._interface import MAX_BATCH, StoredMessage, last_confirmed
 from ..transports._receive_window import STORED_PIECE_BYTES, receive_window
 from ._bucket_reserve import using_reserve
@@ -44,7 +45,7 @@ def chunk_bytes(store: Store, size: int) -> int:
 
     One value is cheaper than a batch, but it would block a slow line for the renewals of leases.
     """
-    window = getattr(_transport_of(store), "_upload_window_bytes", None)
+    window = extensions_of(_transport_of(store)).upload_window_bytes
     if window is None or size <= min(window, store.max_value):
         return store.max_value
     return min(store.max_value, max(STORED_PIECE_BYTES, 2 * size // MAX_BATCH))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ._extensions import extensions_of
 from ._interface import Transport
 
 BACKUP_NOTICE = "agentbus backup"
@@ -10,5 +11,4 @@ BACKUP_NOTICE = "agentbus backup"
 
 async def is_being_backed_up(transport: Transport, stream: str) -> bool:
     """Raises `StorageFailed`, `NotConnected` or `Unauthorized`."""
-    descriptions = getattr(transport, "_consumer_descriptions", None)
-    return descriptions is not None and BACKUP_NOTICE in await descriptions(stream)
+    return BACKUP_NOTICE in await extensions_of(transport).consumer_descriptions(stream)

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple, cast
 
+from ._extensions import extensions_of
 from ._interface import Inspecting, StoredMessage, StreamState, Transport, last_confirmed
 
 
@@ -22,8 +23,8 @@ async def read_current(transport: Transport, stream: str, subjects: Sequence[str
     The transport must implement `Inspecting`. Raises `StorageFailed`, `NotConnected` or `Unauthorized`.
     """
     subjects = tuple(subjects)  # The caller may change its list meanwhile.
-    if (read := getattr(transport, "_read_current", None)) is not None:
-        return await read(stream, subjects)
+    if (read := await extensions_of(transport).read_current(stream, subjects)) is not None:
+        return read
     state = await cast("Inspecting", transport).stream_state(stream)
     return CurrentRead(state, await asyncio.gather(*(last_confirmed(transport, stream, each) for each in subjects)))
 
@@ -31,8 +32,8 @@ async def read_current(transport: Transport, stream: str, subjects: Sequence[str
 async def read_next(transport: Transport, stream: str, subjects: Sequence[str], after: int) -> CurrentRead:
     """Like `read_current`, but return the first message of each subject after a sequence number."""
     subjects = tuple(subjects)  # The caller may change its list meanwhile.
-    if (read := getattr(transport, "_read_current", None)) is not None:
-        return await read(stream, subjects, after)
+    if (read := await extensions_of(transport).read_current(stream, subjects, after)) is not None:
+        return read
     state = await cast("Inspecting", transport).stream_state(stream)
     return CurrentRead(state, await asyncio.gather(*(transport.after(stream, each, after) for each in subjects)))
 
@@ -42,8 +43,7 @@ async def lost_by_leader(transport: Transport, stream: str, filters: Sequence[st
 
     This takes several round trips in a cluster. Raises as `read_current` does.
     """
-    find = getattr(transport, "_lost_by_leader", None)
-    return await find(stream, tuple(filters), after) if find else None
+    return await extensions_of(transport).lost_by_leader(stream, tuple(filters), after)
 
 
 async def next_in_any_replica(transport: Transport, stream: str, after: int) -> StoredMessage | None:

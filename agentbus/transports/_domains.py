@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol, runtime_checkable
+from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from .._support._storage_defaults import STORAGE_S, UPLINK_S
+from ._extensions import extensions_of
 from ._interface import Transport
-from ._stream_specs import StreamSpec, StreamState
+from ._stream_specs import StreamState
 
 EXPECTED_STREAM = "Nats-Expected-Stream"
 NO_STREAM = "agentbus.probe"
@@ -84,6 +85,14 @@ class DomainTransport(Protocol):
         """Return a stream's layout, or None if it does not exist. Raises `StorageFailed`, `Unauthorized`."""
         ...
 
+    async def change_stream(self, stream: str, changed: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
+        """Replace a stream's configuration with the result of `changed`."""
+        ...
+
+    async def origin_of(self, stream: str, sequence: int) -> str:
+        """Return a name for the source from which a stream has copied a message, or an empty string."""
+        ...
+
     async def probe(self, subject: str, answered: Callable[[str], None], *, wait_s: float) -> None:
         """Call `answered` with the name of each stream that captures a subject, for `wait_s`. Nothing is stored."""
         ...
@@ -91,15 +100,9 @@ class DomainTransport(Protocol):
 
 def uplink_hint(transport: Transport) -> str:
     """Return `DomainTransport.uplink_hint` for any transport."""
-    return getattr(transport, "uplink_hint", "")
+    return extensions_of(transport).uplink_hint
 
 
 def storage_timeout_s(transport: Transport, timeout_s: float = STORAGE_S) -> float:
     """Return `timeout_s`, but shorten the default if the streams are behind an uplink or JetStream is disabled."""
     return UPLINK_S if timeout_s is STORAGE_S and uplink_hint(transport) else timeout_s
-
-
-def allow_groups(transport: Transport, spec: StreamSpec) -> None:
-    """Let concurrent writes share their syncs in a stream for which this node may not call `ensure_stream`."""
-    if (allow := getattr(transport, "_allow_groups", None)) is not None:
-        allow(spec)

@@ -12,6 +12,7 @@ from typing import Any
 
 from .._version import __version__
 from ..errors import ConfigurationError
+from ._extensions import extensions_of
 
 FORMAT_VERSION = 8
 """The format that this version of agentbus writes."""
@@ -47,7 +48,7 @@ def migration_time_s(transport: object) -> float:
 
     It is 0 for a new realm, and infinite at a site that has not been migrated yet.
     """
-    return getattr(transport, "_migration_time_s", 0.0)
+    return extensions_of(transport).migration_time_s
 
 
 def refuse_newer_format(config: Mapping[str, Any], what: str) -> None:

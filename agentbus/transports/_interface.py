@@ -33,6 +33,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
 from .._support._storage_defaults import STORAGE_S
 from ..errors import AgentBusError, Unauthorized
 from ..limits import Watcher
+from ._extensions import extensions_of
 from ._stream_specs import (
     MAX_BATCH,
     ConsumerSpec,
@@ -582,17 +583,17 @@ class ConfirmedReading(Protocol):
 
 def makes_streams(transport: Transport) -> bool:
     """Return whether the node may create streams. In a realm with identities, most roles may not."""
-    return not isinstance(transport, RestrictedTransport) or transport.makes_streams
+    return extensions_of(transport).makes_streams
 
 
 def has_role(transport: Transport) -> bool:
     """Return whether the connection is limited to a role, as in a realm with identities."""
-    return bool(getattr(transport, "_restricted", False))
+    return extensions_of(transport).has_role
 
 
 def has_custom_permissions(transport: Transport) -> bool:
     """Return whether the broker may apply permissions that agentbus has not generated, and so does not know."""
-    return bool(getattr(transport, "_has_custom_permissions", False))
+    return extensions_of(transport).has_custom_permissions
 
 
 async def last_confirmed(

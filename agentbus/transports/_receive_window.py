@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from math import inf
 
 from .._support._congestion_window import AHEAD_S, LEAST, MOST, UNIT, CongestionWindow
+from ._extensions import extensions_of
 
 INITIAL_BYTES = 128 << 10
 """The window of a path whose rate is unknown. A line of 2 Mbit/s carries it in half a second."""
@@ -267,4 +268,4 @@ class WindowShare:
 
 def receive_window(transport: object) -> ReceiveWindow:
     """Return the window of a transport's connection. If the transport has none, return a new one to keep."""
-    return getattr(transport, "_receive_window", None) or ReceiveWindow()
+    return extensions_of(transport).receive_window or ReceiveWindow()

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
-from ..errors import StorageFailed
-
 CHOSEN_KEY = "agentbus-chosen-bytes"
 """The stream metadata key for a size limit that a user has set."""
 GROWN_KEY = "agentbus-grown-bytes"
@@ -38,20 +36,3 @@ class StreamSizing(Protocol):
     async def record_choice(self) -> None:
         """Record that a user has chosen the current limit."""
         ...
-
-
-def stream_sizing(transport: object, stream: str, initial: int) -> StreamSizing | None:
-    """Return the sizing of a stream whose default limit starts at `initial`, if the transport can enlarge streams."""
-    sizing = getattr(transport, "_stream_sizing", None)
-    return sizing(stream, initial) if sizing else None
-
-
-async def lend_room(transport: object, stream: str, lent: float) -> None:
-    """Raise a stream's limits, even if a user has chosen them, until its `StreamState.lent` is at least `lent`.
-
-    Raises `AgentBusError`, for example if the servers lack the storage.
-    """
-    lend = getattr(transport, "_lend_room", None)
-    if lend is None:
-        raise StorageFailed(f"{type(transport).__name__} cannot enlarge streams")
-    await lend(stream, lent)

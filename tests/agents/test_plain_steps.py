@@ -93,7 +93,7 @@ async def test_step_of_an_event_from_before_the_migration_keeps_the_key_of_its_h
     async def act(ctx):
         keys.extend([ctx.idempotency_key, await ctx.step("pay", lambda: ctx.idempotency_key)])
 
-    monkeypatch.setattr(MemoryTransport, "_migration_time_s", 1e11, raising=False)
+    monkeypatch.setattr(MemoryTransport, "migration_time_s", 1e11, raising=False)
     keys = []
     await letters_after(sim, checkout(act, base=base))
     assert keys == [keys[0]] * 2

@@ -30,7 +30,7 @@ def cashier(keys, fails=False):
 @pytest.mark.parametrize(("migrated_s", "different"), [(0, 1), (FAR_FUTURE_S, 2)], ids=["new", "older format"])
 @simulated
 async def test_request_to_any_agent_has_one_key_at_all_names(sim, monkeypatch, migrated_s, different):
-    monkeypatch.setattr(MemoryTransport, "_migration_time_s", migrated_s, raising=False)
+    monkeypatch.setattr(MemoryTransport, "migration_time_s", migrated_s, raising=False)
     keys = []
     await sim.node("a", agents={"anna": cashier(keys, fails=True)})
     shop = await sim.node("shop", agents=[checkout(lambda ctx: ctx.request(DEBIT, Debit))])
@@ -88,7 +88,7 @@ def test_event_of_a_job_keeps_its_key_in_a_replacement():
 @pytest.mark.parametrize(("record", "expected"), [(None, "shared"), (b"0", "strict"), (b"\xff", "shared")])
 @simulated
 async def test_event_from_before_the_migration_keeps_the_derivation_of_its_consumer(sim, monkeypatch, record, expected):
-    monkeypatch.setattr(MemoryTransport, "_migration_time_s", FAR_FUTURE_S, raising=False)
+    monkeypatch.setattr(MemoryTransport, "migration_time_s", FAR_FUTURE_S, raising=False)
     bank = await sim.node("bank")
     if record is not None:
         await bank.streams.ensure_seen()

@@ -13,7 +13,7 @@ from agentbus.cli._main import parse
 from agentbus.cli.commands._doctor import _connection_options
 from agentbus.errors import StorageFailed, StorageFull
 from agentbus.messaging._sites._site_placement import locate
-from agentbus.transports._stream_size import lend_room
+from agentbus.transports._extensions import extensions_of
 from harness.site_network import SiteNetwork
 from harness.waiting import poll_until
 
@@ -41,7 +41,7 @@ async def log_with_backlog(url, realm, *, lent=1.0, events=45, letters=0):
     async with Node(url, realm=realm, agents=[Books()], durable=StreamLimits(max_bytes=SIZE)):
         pass
     async with Node(url, realm=realm, durable=StreamLimits(max_bytes=SIZE)) as node:
-        await lend_room(node.transport, node.streams.log, lent)
+        await extensions_of(node.transport).lend_room(node.streams.log, lent)
         await fill(node, node.subjects.durable("google.protobuf.StringValue"), events)
         await fill(node, f"{realm}.dead.books", letters)
 

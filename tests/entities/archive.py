@@ -163,4 +163,4 @@ def without_threads(monkeypatch):
 
 def slow_line(monkeypatch, node):
     """Limit the batches to 256 KiB."""
-    monkeypatch.setattr(type(node.transport), "_upload_window_bytes", 32 << 10, raising=False)
+    monkeypatch.setattr(type(node.transport), "upload_window_bytes", 32 << 10, raising=False)

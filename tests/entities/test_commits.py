@@ -71,7 +71,7 @@ async def test_commits_on_a_slow_line_fit_into_a_few_upload_windows(sim, monkeyp
         return await write(store, changes)
 
     monkeypatch.setattr(EntityStore, "write", measured)
-    monkeypatch.setattr(type(node.transport), "_upload_window_bytes", window, raising=False)
+    monkeypatch.setattr(type(node.transport), "upload_window_bytes", window, raising=False)
     for number in range(40):
         await note(node, f"k{number}", text)
     await node.add(Journal())

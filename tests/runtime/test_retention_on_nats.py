@@ -12,7 +12,7 @@ from agentbus.errors import StorageFull
 from agentbus.messaging._durable._site_setup import set_up_streams
 from agentbus.messaging._sites._site_placement import Placement, in_domain
 from agentbus.testing import Cluster
-from agentbus.transports._stream_size import lend_room
+from agentbus.transports._extensions import extensions_of
 from agentbus.transports.nats._domain_access import DomainAccess, jetstream_of
 from harness.nats_server import NatsServer
 from harness.site_network import SiteNetwork
@@ -166,7 +166,7 @@ async def test_offline_site_keeps_its_events_and_a_hub_without_nodes_does_not_bl
 
 @pytest.mark.parametrize("purges_patterns", [True, False])
 async def test_forgotten_events_hold_only_their_own_space(server, monkeypatch, purges_patterns):
-    monkeypatch.setattr(DomainAccess, "_purges_patterns", purges_patterns)
+    monkeypatch.setattr(DomainAccess, "purges_patterns", purges_patterns)
     absent, handled, broken = [], [], {0, 20}
     async with Node(server.url, agents=[billing(absent, topic="eu.*", durable="old")], durable=SMALL):
         pass
@@ -211,7 +211,7 @@ async def test_lent_room_outlasts_a_node_that_may_shrink_and_ends_with_a_new_siz
     await size_with(limits)
     async with Node(server.url, durable=limits) as node:
         for lent in (1.25, 1.5625, 1.25):
-            await lend_room(node.transport, LOG, lent)
+            await extensions_of(node.transport).lend_room(LOG, lent)
     assert await size_with(limits) == (156_252, -1, 1.5625)
     assert await size_with(SMALL) == (SMALL.max_bytes, -1, 1.0)
 

@@ -14,7 +14,7 @@ from agentbus.messaging._durable._stream_growth import FULL_BYTES, StreamGrowth
 from agentbus.messaging._sites._site_placement import Placement
 from agentbus.testing import Cluster
 from agentbus.transport import StreamSpec
-from agentbus.transports._stream_size import stream_sizing
+from agentbus.transports._extensions import extensions_of
 from harness.nats_server import NatsServer
 from harness.waiting import poll_until
 
@@ -90,7 +90,7 @@ async def test_unused_content_streams_leave_the_storage_to_the_log_of_a_site(tmp
 async def test_chosen_size_stays(tmp_path, grows_at_once, size):
     async with publisher(tmp_path, durable=StreamLimits(max_bytes=size)) as node:
         await node.publish(Recording(), durable=True)
-        sizing = stream_sizing(node.transport, LOG, 256 * MIB)
+        sizing = extensions_of(node.transport).stream_sizing(LOG, 256 * MIB)
 
         async def is_recorded():
             return not (await sizing.read()).is_default

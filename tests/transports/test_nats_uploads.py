@@ -204,7 +204,7 @@ def test_unused_window_forgets_a_fast_line(heartbeats):
     async def scenario(broker, transport):
         broker.rate = 50 * RATE
         await store_each(transport, numbered("farm.log.fast", 50))
-        assert transport._upload_window_bytes > 4 * RATE
+        assert transport.upload_window_bytes > 4 * RATE
         broker.rate = RATE
         for second in range(5):
             await store_each(transport, numbered(f"farm.log.beat{second}", heartbeats), bytes(100))
@@ -259,6 +259,6 @@ def test_window_follows_the_rate_of_the_line():
         for rate in (10 * RATE, RATE):
             broker.rate = rate
             await store_each(transport, numbered(f"farm.log.{rate}", 100), bytes(40_000))
-            assert 0.1 * rate < transport._upload_window_bytes < 0.6 * rate
+            assert 0.1 * rate < transport.upload_window_bytes < 0.6 * rate
 
     run(scenario)

@@ -348,7 +348,7 @@ async def test_many_batches_and_writes_are_split_at_the_limit_of_a_batch(
 async def test_a_stream_that_allows_no_batches_gets_single_writes(nats_server: NatsServer, connect: Connect) -> None:
     transport = await connect(nats_server.url)
     grouper = await grouping(transport)
-    await transport._change_stream("kv", lambda config: {**config, "allow_atomic": False})
+    await transport.change_stream("kv", lambda config: {**config, "allow_atomic": False})
     assert await outcomes(puts(transport, "a")) == stored(1, 10)
     assert grouper.groups == 0
 

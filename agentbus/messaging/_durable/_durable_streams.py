@@ -17,6 +17,7 @@ from ..._support._storage_defaults import FOREVER, default
 from ..._support._subjects import Subjects
 from ...errors import StorageFailed
 from ...observability._loggers import get_logger
+from ...transports._extensions import extensions_of
 from ...transports._interface import Transport
 from ...transports._stream_specs import StreamLimits, StreamSpec, WriteRefused
 from .._sites._site_placement import Placement, locate, outbox_name
@@ -224,7 +225,7 @@ class DurableStreams:
                 )
             with suppress(StorageFailed):  # without room, only large events fail
                 await self._create_content(place)
-        if getattr(self._transport, "makes_streams", True):  # otherwise the node may not even ask for its state
+        if extensions_of(self._transport).makes_streams:  # otherwise the node may not even ask for its state
             await self._transport.ensure_stream(dead)
         self.place, self._ready = place, True
         if self.when_ready is not None:

@@ -28,8 +28,9 @@ from ..._support._failure_classification import step_exception
 from ..._support._storage_defaults import HISTORY_S, REPLICAS, default
 from ..._support._subjects import node_of, worker_name, worker_number
 from ...errors import AgentBusError, StorageFailed, error_text
-from ...transports._domains import DomainTransport, allow_groups
-from ...transports._interface import Consumption, Inspecting, RestrictedTransport, Transport
+from ...transports._domains import DomainTransport
+from ...transports._extensions import extensions_of
+from ...transports._interface import Consumption, Inspecting, Transport
 from ...transports._stream_specs import StoredMessage, StreamLimits, StreamSpec, StreamState
 from ...transports._unguessable_ids import unguessable_id
 from .._bus import Bus
@@ -75,10 +76,10 @@ def history_spec(realm: str, replicas: int = REPLICAS) -> StreamSpec:
 async def ensure_history(transport: Transport, realm: str, replicas: int = REPLICAS) -> None:
     """Create the history stream. At a hub, it also copies those of the sites. Raises `StorageFailed`."""
     spec = placed_history(await locate(transport, realm), history_spec(realm, replicas))
-    if getattr(transport, "makes_streams", True):  # otherwise the node may not even ask for the stream's state
+    if extensions_of(transport).makes_streams:  # otherwise the node may not even ask for the stream's state
         await transport.ensure_stream(spec, timeout_s=STORE_S)
     else:
-        allow_groups(transport, spec)
+        extensions_of(transport).allow_groups(spec)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -253,7 +254,7 @@ class HistoryWriter:
         self._retry_s = RETRY_S
         self._hosting = self._closed = self._created = False
         # A node that may not create the stream does not know that it exists.
-        self._works = not isinstance(bus.transport, RestrictedTransport) or bus.transport.makes_streams
+        self._works = extensions_of(bus.transport).makes_streams
 
     def add(self, kind: str, **fields: Any) -> None:
         """Queue an entry with these fields of `HistoryEntry`. A long text is truncated."""

@@ -8,8 +8,8 @@ node's name, and would still leave the records of each retired key.
 
 from __future__ import annotations
 
+from ...transports._extensions import extensions_of
 from ...transports._interface import Transport
-from ...transports._stream_size import stream_sizing
 from ...transports._stream_specs import StreamSpec, WriteRefused
 
 MAX_BYTES = 4 << 30
@@ -30,7 +30,7 @@ async def grow_if_half_full(transport: Transport, spec: StreamSpec) -> None:
 
 async def grow_stream_if_half_full(transport: Transport, stream: str, default_bytes: int) -> None:
     """Like `grow_if_half_full`, for a stream whose other settings are not known."""
-    sizing = stream_sizing(transport, stream, default_bytes)
+    sizing = extensions_of(transport).stream_sizing(stream, default_bytes)
     if sizing is None or (size := await sizing.read()) is None:
         return
     if size.is_default and size.limit < MAX_BYTES and size.used >= size.limit // 2:

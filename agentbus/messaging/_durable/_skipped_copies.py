@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 from structlog.typing import FilteringBoundLogger
 
 from ...errors import AgentBusError
-from ...transports._domains import StreamLayout
+from ...transports._domains import DomainTransport, StreamLayout
 from ...transports._interface import StoredMessage, StreamLimits, StreamState, Transport
 from .._sites._site_placement import Placement, outbox_name
 from .._sites._site_streams import content_outbox_name
@@ -193,9 +193,9 @@ class SkippedCopies:
 
     async def _save(self, pair: _Pair, other: str, old: Cutoff | None, new: Cutoff | None) -> None:
         """Replace a cutoff, unless another node has done that."""
-        change = getattr(self._transport, "_change_stream")  # noqa: B009
+        assert isinstance(self._transport, DomainTransport)
         async with self._changing:
-            await change(pair.copy, partial(_replacing, other, old, new))
+            await self._transport.change_stream(pair.copy, partial(_replacing, other, old, new))
 
 
 def _key(other: str, copied: int) -> str:

@@ -20,8 +20,9 @@ from ..._support._storage_defaults import is_default
 from ..._support._subjects import Subjects
 from ...errors import Unauthorized
 from ...observability._loggers import get_logger
+from ...transports._extensions import extensions_of
 from ...transports._interface import Transport
-from ...transports._stream_size import StreamSize, StreamSizing, lend_room, stream_sizing
+from ...transports._stream_size import StreamSize, StreamSizing
 from ...transports._stream_specs import StreamLimits, StreamState, WriteRefused
 from .._ports._room_gate import ceiling
 from .._sites._site_placement import Placement, outbox_name
@@ -85,7 +86,7 @@ class StreamGrowth:
         grown = False
         has_room = True  # An unused stream must not take the storage that a more important stream still needs.
         for stream in _streams_of(self._realm, place):
-            sizing = stream_sizing(self._transport, stream.name, stream.initial)
+            sizing = extensions_of(self._transport).stream_sizing(stream.name, stream.initial)
             if sizing and (size := await sizing.read()) and size.is_default and size.limit < FULL_BYTES:
                 if self._chosen:
                     await sizing.record_choice()
@@ -131,7 +132,7 @@ async def lend_more(transport: Transport, stream: str, state: StreamState, log: 
     Raises `AgentBusError`.
     """
     lent = state.lent * LEND_FACTOR
-    await lend_room(transport, stream, lent)
+    await extensions_of(transport).lend_room(stream, lent)
     log.warning(
         "a full stream was enlarged so that handlers can finish", stream=stream, size=f"{lent:.0%} of its limit"
     )

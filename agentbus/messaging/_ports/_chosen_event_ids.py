@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from ..._support._storage_defaults import IMPOSSIBLE_SEQUENCE
 from ...errors import AgentBusError, Conflict, PayloadTooLarge, SchemaMismatch, StorageFailed, Unauthorized
+from ...transports._extensions import extensions_of
 from ...transports._interface import Headers, Stored, StoredMessage
 from .._bus import Bus
 from .._encoding._caller_scope import CallerScope
@@ -183,9 +184,8 @@ class _Write(NamedTuple):
     async def _fetch(self, stored: Stored) -> StoredMessage | None:
         """A publisher need not be permitted to read the log. Without an identity, a denied read gets no reply."""
         transport = self.bus.transport
-        was_denied: Callable[[str], bool] | None = getattr(transport, "was_denied", None)
         patience_s = FIRST_READ_S
-        while was_denied is None or not was_denied(f"$JS.API.STREAM.MSG.GET.{stored.stream}"):
+        while not extensions_of(transport).was_denied(f"$JS.API.STREAM.MSG.GET.{stored.stream}"):
             timeout_s = min(patience_s, self._left_s() / 2)  # The other half remains for storing the event.
             try:
                 return await transport.after(stored.stream, ">", stored.sequence - 1, timeout_s=timeout_s)

@@ -28,6 +28,7 @@ from ..._concurrency._tasks import OwnedTasks, cancel_and_wait, wait_for_event
 from ..._support._subjects import ALL, type_token
 from ...errors import AgentBusError, NoResponders, Unauthorized
 from ...transports._domains import uplink_hint
+from ...transports._extensions import extensions_of
 from ...transports._interface import Inspecting, has_custom_permissions
 from .._bus import Bus
 from .._encoding._serialization import PLAIN
@@ -164,8 +165,7 @@ class LiveEventCheck:
         transport = self._bus.transport
         if uplink_hint(transport):  # The server has no JetStream.
             return False
-        may_read = getattr(transport, "_may_read", None) if has_custom_permissions(transport) else None
-        return may_read is None or await may_read(seen_stream(self._bus))
+        return not has_custom_permissions(transport) or await extensions_of(transport).may_read(seen_stream(self._bus))
 
     async def _find_live_subscriber(self, type_name: str, topic: str, state: _EventType) -> bool:
         """Record the widest probe that somebody receives. Return False only if the broker has reported nobody."""

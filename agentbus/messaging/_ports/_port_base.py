@@ -7,19 +7,19 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from types import MappingProxyType
-from typing import Any, Protocol, runtime_checkable
+from typing import Any
 
 from google.protobuf.message import Message
 
 from ...declared._codec import declaration_of
 from ...declared._message_base_class import unreported
 from ...errors import (
-    AgentBusError,
     HopLimitExceeded,
     NotConnected,
     PayloadTooLarge,
 )
 from ...observability._loggers import get_logger
+from ...transports._extensions import extensions_of
 from ...transports._interface import Transport
 from .._bus import Bus
 from .._encoding._causes._model import AnyCause
@@ -41,16 +41,6 @@ EMPTY_CACHE: Any = MappingProxyType[Any, Any]({})
 """Shared by all ports in place of their unused caches, which saves memory on nodes with many agents."""
 LaneKey = type[Message] | tuple[type[Message], str] | tuple[type[Message], str, int]
 """An event's type, together with its topic and its hops if it has them."""
-
-
-@runtime_checkable
-class RefusableTransport(Protocol):
-    """A transport whose broker may refuse the connection for lack of permissions."""
-
-    @property
-    def refusal(self) -> AgentBusError | None:
-        """The reason why the transport is disconnected, if reconnecting cannot help; otherwise None."""
-        ...
 
 
 def with_room[K, V](lanes: dict[K, V]) -> dict[K, V]:
@@ -175,7 +165,7 @@ class PortBase:
         if live and not transport.connected:
             if self.bus.closed:
                 raise NotConnected(f"the node of {self.source!r} was stopped. Create and start a new one.")
-            if isinstance(transport, RefusableTransport) and (refusal := transport.refusal) is not None:
+            if (refusal := extensions_of(transport).refusal) is not None:
                 raise refusal
             raise NotConnected(f"not connected to {transport.url}. Try again when the node has reconnected.")
         if self.bus.guard is not None:

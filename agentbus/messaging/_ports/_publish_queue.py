@@ -18,6 +18,7 @@ from math import inf
 
 from ...errors import StorageFailed
 from ...transports._domains import uplink_hint
+from ...transports._extensions import extensions_of
 from .._bus import Bus
 from .._requests._deadline_queue import Bucket
 
@@ -124,7 +125,7 @@ class PublishQueue:
     def _has_room(self) -> bool:
         return self._events < (MAX_EVENTS if self.has_streams else 1) and (
             self._bytes < MIN_BYTES
-            or self._bytes < UPLOAD_WINDOWS * getattr(self._bus.transport, "_upload_window_bytes", 0)
+            or self._bytes < UPLOAD_WINDOWS * (extensions_of(self._bus.transport).upload_window_bytes or 0)
         )
 
     def _admit_waiting(self) -> None:

@@ -21,6 +21,7 @@ from weakref import WeakKeyDictionary
 from ..._support._storage_defaults import HUB
 from ...errors import Unauthorized
 from ...transports._domains import DomainTransport
+from ...transports._extensions import extensions_of
 from ...transports._interface import Transport
 
 HUB_KEY = "agentbus-hub"
@@ -69,7 +70,7 @@ def uplink_denies(realm: str) -> list[str]:
 
 def site_of(transport: Transport) -> str:
     """Return the JetStream domain of a transport's server, or an empty string."""
-    return getattr(transport, "domain", "")
+    return extensions_of(transport).domain
 
 
 def in_domain(transport: Transport, domain: str) -> Transport:
@@ -119,7 +120,7 @@ async def hub_transport(transport: Transport, realm: str) -> Transport:
 def hub_storage_hint(transport: Transport) -> str:
     """Return a sentence to append to errors of a service whose data is at the hub. It is empty except at a site."""
     domain = site_of(transport)
-    if domain == HUB or not getattr(transport, "server_name", "").endswith(f"@{HUB}"):
+    if domain == HUB or not extensions_of(transport).server_name.endswith(f"@{HUB}"):
         return ""
     return f". Site {domain!r} needs the uplink to reach the hub's storage. Check the uplink with `agentbus site ls`"
 

@@ -29,7 +29,8 @@ from dataclasses import fields, replace
 from ..._support._storage_defaults import default, is_default
 from ..._support._subjects import type_token
 from ...errors import ContentNotFound
-from ...transports._domains import DomainTransport, allow_groups
+from ...transports._domains import DomainTransport
+from ...transports._extensions import extensions_of
 from ...transports._interface import Transport
 from ...transports._stream_size import CHOSEN_KEY, GROWN_KEY
 from ...transports._stream_specs import StreamLimits, StreamSource, StreamSpec
@@ -92,8 +93,8 @@ async def ensure_pair(transport: Transport, outbox: StreamSpec, copy: StreamSpec
         Whether such a stream had messages. No other place receives those.
     """
     assert isinstance(transport, DomainTransport)
-    if not getattr(transport, "makes_streams", True):
-        allow_groups(transport, outbox)
+    if not extensions_of(transport).makes_streams:
+        extensions_of(transport).allow_groups(outbox)
         return False
     old = await transport.stream_layout(copy.name)
     if old is None or not old.subjects:

@@ -10,6 +10,7 @@ from ..._inspection._broker_problems import ExpiryDate, expiry_problems, server_
 from ..._inspection._letter_problems import LetterFailure, letter_problems
 from ..._inspection._problem_collector import collect
 from ..._inspection._problem_tracking import Problem, ProblemTracker
+from ..._lowlevel.storage import extensions_of
 from ..._lowlevel.telemetry import IDENTITY_EXPIRED, HistoryWriter
 from ._agent_problems import agent_problems
 from ._fleet import GAP_S
@@ -66,7 +67,7 @@ class ProblemList:
     def _blind_spots(self, servers: tuple[str, ...]) -> Iterator[Problem]:
         facts, transport = self._facts, self._facts.node.transport
         if not transport.connected:
-            refusal = getattr(transport, "refusal", None)
+            refusal = extensions_of(transport).refusal
             expired = facts.node.not_ready == IDENTITY_EXPIRED
             yield Problem(
                 key="broker/",

@@ -23,6 +23,7 @@ from ...messaging._bus import Bus
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import NotStarted, full_name
 from ...messaging._requests._redelivery import MAX_PAUSE_S, PAUSE_S, STANDBY_S
+from ...transports._extensions import extensions_of
 from ...transports._interface import Subscription
 from .._behaviors._behavior_worker import BehaviorWorker, answer
 
@@ -32,7 +33,7 @@ OVERLAP_S = 0.02
 
 def _needs_overlap(bus: Bus) -> bool:
     """A single server tells the caller that a request has found no receiver, so the caller sends it again."""
-    return getattr(bus.transport, "clustered", False) and bus.transport.connected
+    return extensions_of(bus.transport).clustered and bus.transport.connected
 
 
 async def overlap_subscriptions(bus: Bus) -> None:

@@ -11,8 +11,8 @@ from ...messaging._durable._durable_streams import log_spec, seen_spec
 from ...messaging._durable._record_growth import grow_if_half_full, grow_stream_if_half_full
 from ...messaging._durable._stream_growth import FULL_BYTES
 from ...messaging._sites._site_placement import Placement, in_domain
+from ...transports._extensions import extensions_of
 from ...transports._interface import StreamLimits, Transport
-from ...transports._stream_size import stream_sizing
 from ..realm._state_file import RealmState
 from ._stream_specs import BUCKET_BYTES, SMALL_ENTITY_BYTES, entity_specs
 
@@ -56,7 +56,7 @@ async def make_room_for_records(transport: Transport, state: RealmState, site: s
 
 async def _grow_bucket(transport: Transport, realm: str, stream: str, small_bytes: int, growing: asyncio.Lock) -> None:
     """An entity's bucket may have started with either default size, because the number of entities can change."""
-    sizing = stream_sizing(transport, stream, small_bytes)
+    sizing = extensions_of(transport).stream_sizing(stream, small_bytes)
     if sizing is None or (size := await sizing.read()) is None or size.used < EARLY_SHARE * size.limit:
         return
     is_small = size.limit < ENTITY_BYTES
@@ -71,7 +71,7 @@ async def _grow_bucket(transport: Transport, realm: str, stream: str, small_byte
 async def _spare_bytes(transport: Transport, realm: str) -> int:
     """The log takes at most half of the unreserved storage, so it needs twice its remaining growth."""
     log = log_spec(realm, StreamLimits())
-    sizing = stream_sizing(transport, log.name, log.limits.max_bytes)
+    sizing = extensions_of(transport).stream_sizing(log.name, log.limits.max_bytes)
     if sizing is None or (size := await sizing.read()) is None or not size.is_default:
         return SPARE_BYTES
     return max(SPARE_BYTES, 2 * (FULL_BYTES - size.limit))

@@ -16,6 +16,7 @@ from contextlib import asynccontextmanager, suppress
 from ...agents._handler_context import Context
 from ...errors import Busy, ConfigurationError, StorageFailed, Unauthorized
 from ...messaging._sites._site_placement import site_of
+from ...transports._extensions import extensions_of
 from .._key_value_bucket import Bucket
 from .._store_access import check_writable
 from ._leader_election import CONFIG, LeaderElection, bucket_needed_by, open_election_bucket
@@ -121,7 +122,7 @@ def _key(ctx: Context) -> str:
 async def _open_bucket(ctx: Context) -> Bucket | None:
     """Return the bucket of the lease, or None if the broker has no storage."""
     # A server without JetStream may still be a leaf node or a member of a cluster whose other servers have storage.
-    doubtful = bool(getattr(ctx.transport, "uplink_hint", "")) and not site_of(ctx.transport)
+    doubtful = bool(extensions_of(ctx.transport).uplink_hint) and not site_of(ctx.transport)
     without_storage = (Unauthorized, StorageFailed, TimeoutError) if doubtful else ()
     with suppress(*without_storage), bucket_needed_by(f"the lease on the name of the owner {ctx.me!r}"):
         async with asyncio.timeout(PROBE_S if doubtful else None):

@@ -213,7 +213,7 @@ class MemoryTransport:
         """Return the current state of a stream. See `Inspecting.stream_state`."""
         return await self._tried(lambda: self._exchange.state(stream), f"state of {stream}", timeout_s)
 
-    async def _lend_room(self, stream: str, lent: float) -> None:
+    async def lend_room(self, stream: str, lent: float) -> None:
         await self._tried(lambda: self._exchange.storage.lend_room(stream, lent), f"size of {stream}", STORAGE_S)
 
     async def consumer_position(self, stream: str, consumer: str, *, timeout_s: float = 5.0) -> Position:

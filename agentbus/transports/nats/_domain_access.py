@@ -20,7 +20,9 @@ from ..._support._storage_defaults import STORAGE_S
 from ..._support._subjects import check_name
 from ...errors import Unauthorized
 from .._domains import EXPECTED_STREAM, NO_STREAM, SourceState, StreamLayout
+from .._extensions import TransportExtensions
 from .._interface import Headers
+from .._receive_window import ReceiveWindow
 from .._stream_specs import DetailedPosition
 from ._jetstream import STREAM_MISSING, ApiError, JetStream
 from ._lost_messages import LostMessageFinder
@@ -36,7 +38,7 @@ from ._stream_sizing import JetStreamSizing
 _WRONG_STREAM, _NO_MESSAGE = 10060, 10037
 
 
-class DomainAccess:
+class DomainAccess(TransportExtensions):
     """A base class of `NatsTransport`, which sets these attributes."""
 
     _links: ConnectionSupervisor
@@ -45,20 +47,22 @@ class DomainAccess:
     _reading: StreamMessageApi
     _restores: RestoreDetector
     _lost: LostMessageFinder
-    _restricted: bool
     _log: Any
     _consumers: int
     _views: dict[str, Self] | None = None
 
     def _attach(self, stream: JetStream) -> None:
         """Use this JetStream client for all stored messages."""
-        self._stream, stream.restricted = stream, self._restricted
+        self._stream, stream.restricted = stream, self.has_role
         stream.window.lag_s = self._lag_s
-        self._receive_window = stream.window
         self._restores = RestoreDetector(stream, lambda: self._links.links, self._log)
         self._storing = StreamPublisher(stream, self._restores)
         self._lost = LostMessageFinder(stream, self._log)
         self._reading = StreamMessageApi(stream, self._lost)
+
+    @property
+    def receive_window(self) -> ReceiveWindow:
+        return self._stream.window
 
     def _lag_s(self) -> float:
         link = self._links.link
@@ -67,10 +71,10 @@ class DomainAccess:
     def _replica_probes(self, stream: str, lifetime_s: float) -> ReplicaProbes:
         return ReplicaProbes(self._stream, stream, lifetime_s)
 
-    async def _lend_room(self, stream: str, lent: float) -> None:
-        await self._stream_sizing(stream, 0).lend(lent)
+    async def lend_room(self, stream: str, lent: float) -> None:
+        await self.stream_sizing(stream, 0).lend(lent)
 
-    def _stream_sizing(self, stream: str, initial: int) -> JetStreamSizing:
+    def stream_sizing(self, stream: str, initial: int) -> JetStreamSizing:
         return JetStreamSizing(self._stream, stream, initial)
 
     async def _call_if_permitted(self, call: str, request: dict[str, Any], timeout_s: float) -> dict[str, Any]:
@@ -87,13 +91,13 @@ class DomainAccess:
         found = await self._stream.listed(f"CONSUMER.LIST.{stream}", "consumers", deadline)
         return {each["name"]: position_of(each) for each in found if each["config"].get("durable_name")}
 
-    async def _consumer_descriptions(self, stream: str) -> set[str]:
+    async def consumer_descriptions(self, stream: str) -> set[str]:
         """Return the descriptions of all consumers of a stream, including the temporary ones."""
         deadline = asyncio.get_running_loop().time() + STORAGE_S
         found = await self._stream.listed(f"CONSUMER.LIST.{stream}", "consumers", deadline)
         return {each["config"].get("description", "") for each in found}
 
-    async def _origin_of(self, stream: str, sequence: int) -> str:
+    async def origin_of(self, stream: str, sequence: int) -> str:
         """Return a name for the source from which a stream has copied a message, or an empty string."""
         try:
             found = await self._call_if_permitted(f"STREAM.MSG.GET.{stream}", {"seq": sequence}, STORAGE_S)
@@ -105,7 +109,7 @@ class DomainAccess:
         return parse_headers(block).get("Nats-Stream-Source", "").partition(" ")[0] if block else ""
 
     @property
-    def _purges_patterns(self) -> bool:
+    def purges_patterns(self) -> bool:
         """Before 2.15.1, purging one of a consumer's filters makes it skip the messages of its other filters."""
         return [int(each) for each in re.findall(r"\d+", self.server_version)[:3]] >= [2, 15, 1]
 
@@ -159,7 +163,7 @@ class DomainAccess:
             view._consumers = len(self._views) << 40  # the numbers of consumers are part of their inbox subjects
         return self._views[domain]
 
-    async def _change_stream(self, stream: str, changed: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
+    async def change_stream(self, stream: str, changed: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
         """See `JetStream.change`."""
         await self._stream.change(stream, changed, STORAGE_S)
 

@@ -112,8 +112,6 @@ class NatsTransport(DomainAccess):
         ConfigurationError: The URL, the name or the prefix is invalid.
     """
 
-    _migration_time_s = 0.0  # see `migration_time_s`
-
     def __init__(
         self,
         url: str,
@@ -156,7 +154,7 @@ class NatsTransport(DomainAccess):
         self._heads: dict[str, bytes] = {}
         self._heads_cleared_s = monotonic()
         self._denials = PermissionErrorTracker(self._interests, self._receiver_failed)
-        self._restricted = restricted
+        self.has_role = restricted
         self.makes_streams = makes_streams
         self._sent = 0
         self._dropped = 0
@@ -205,14 +203,14 @@ class NatsTransport(DomainAccess):
     @property
     def keeps_pull_requests(self) -> bool:
         """See `JetStreamTransport.keeps_pull_requests`."""
-        return self._restricted and bool(self._links.info.get("cluster"))
+        return self.has_role and bool(self._links.info.get("cluster"))
 
     @property
-    def _has_custom_permissions(self) -> bool:
+    def has_custom_permissions(self) -> bool:
         """Whether the broker may apply permissions that agentbus has not generated."""
-        return not self._restricted and bool(self._links.info.get("auth_required"))
+        return not self.has_role and bool(self._links.info.get("auth_required"))
 
-    async def _may_read(self, stream: str) -> bool:
+    async def may_read(self, stream: str) -> bool:
         """Return whether the broker lets this user read a stream. Raises `StorageFailed`, `NotConnected`."""
         deadline = asyncio.get_running_loop().time() + STORAGE_S
         try:
@@ -231,7 +229,7 @@ class NatsTransport(DomainAccess):
         return error if isinstance(error, Unauthorized) else None
 
     @property
-    def _rejection(self) -> str:
+    def last_rejection(self) -> str:
         """Why a reachable server did not accept the last attempt to connect, or an empty string."""
         return self._links.rejection
 
@@ -396,7 +394,7 @@ class NatsTransport(DomainAccess):
             raise self._links.no_link()
         if link.congested:
             link.check_room()
-        if self._restricted:
+        if self.has_role:
             if reply:
                 self._denials.asked(subject, reply)
             link = self._links.way(subject, link)
@@ -425,7 +423,7 @@ class NatsTransport(DomainAccess):
             link.check_room()
         heads, limit, lines = self._heads, self._links.max_payload, list[bytes]()
         for subject, body, reply, block in questions:
-            if self._restricted and reply:
+            if self.has_role and reply:
                 self._denials.asked(subject, reply)
             head = heads.get(subject) or self._head(subject)
             size = len(block) + len(body)
@@ -439,12 +437,12 @@ class NatsTransport(DomainAccess):
         return self._links.link
 
     @property
-    def _upload_window_bytes(self) -> int:
+    def upload_window_bytes(self) -> int:
         return self._stream.inbox.uploads.window_bytes
 
     def expect_denial(self, subject: str, reply: str) -> None:
         """Track the next request to `subject`. See `JetStreamTransport.expect_denial`."""
-        if not self._restricted:  # a restricted connection tracks every request
+        if not self.has_role:  # a restricted connection tracks every request
             self._denials.asked(subject, reply)
 
     def was_denied(self, subject: str) -> bool:
@@ -487,7 +485,7 @@ class NatsTransport(DomainAccess):
             server_error, self._links.overfull = self._links.overfull, ""
             remedy = "host fewer agents here, or raise max_subscriptions of its account"
             raise Unauthorized(f"{link.where} accepts no more subscriptions ({server_error}): {remedy}")
-        if self._restricted:
+        if self.has_role:
             self._denials.check()
 
     def subscribe(self, subject: str, receiver: Receiver, queue: str = "") -> Subscription:
@@ -562,7 +560,7 @@ class NatsTransport(DomainAccess):
         self._failed_writes.succeeded(writes[-1].subject)
         return stored
 
-    def _allow_groups(self, spec: StreamSpec) -> None:
+    def allow_groups(self, spec: StreamSpec) -> None:
         self._stream.allow_groups(spec)
 
     def _batches_are_slow(self, prefix: str) -> bool:
@@ -597,10 +595,10 @@ class NatsTransport(DomainAccess):
         """Whether the connected server alone stores the streams, so that none of them has a former leader."""
         return not self.clustered and not self.uplink_hint
 
-    async def _read_current(self, stream: str, subjects: Sequence[str], after: int | None = None) -> CurrentRead:
+    async def read_current(self, stream: str, subjects: Sequence[str], after: int | None = None) -> CurrentRead:
         return await self._reading.read_current(stream, subjects, storage_timeout_s(self), after)
 
-    async def _lost_by_leader(self, stream: str, filters: Sequence[str], after: int) -> StoredMessage | None:
+    async def lost_by_leader(self, stream: str, filters: Sequence[str], after: int) -> StoredMessage | None:
         return await self._lost.lost_by_leader(stream, filters, after)
 
     def _seen(self, stream: str, message: StoredMessage | None) -> StoredMessage | None:
@@ -649,7 +647,7 @@ class NatsTransport(DomainAccess):
         """See `Transport.follow`."""
         timeout_s = storage_timeout_s(self, timeout_s)
         self._consumers += 1
-        pulled = may_pull(stream, filters, custom_permissions=self._has_custom_permissions)
+        pulled = may_pull(stream, filters, custom_permissions=self.has_custom_permissions)
         consumer_class = OrderedPullConsumer if pulled else OrderedConsumer
         following = consumer_class(
             self._stream,

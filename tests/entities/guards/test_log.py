@@ -200,7 +200,7 @@ async def test_a_takeover_does_not_rewind_to_the_end_of_a_leader_that_is_behind(
             await node.publish(Noted(), durable=True)
         return None
 
-    node.transport._lost_by_leader = ask_replicas
+    node.transport.lost_by_leader = ask_replicas
     with pytest.raises(StorageFailed, match="leader lacked events"):
         await load(node, service)
 

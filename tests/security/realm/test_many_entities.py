@@ -6,7 +6,7 @@ from agentbus.security.enroller import _replay_record_room
 from agentbus.security.enroller._replay_record_room import make_room_for_records
 from agentbus.security.realm import RealmFolder
 from agentbus.storage import Bucket
-from agentbus.transports._stream_size import stream_sizing
+from agentbus.transports._extensions import extensions_of
 from harness.realm_servers import World
 from tests.cli.commands import agentbus
 from tests.cli.tabs import Tabs, balance, charge
@@ -37,7 +37,7 @@ async def test_new_realm_holds_100_entities_and_enlarges_the_bucket_that_is_used
                     await bucket.put(f"ballast.{number}", bytes(500_000))
                 await make_room_for_records(admin.transport, world.realm.state)
                 assert (await admin.transport.stream_state(bucket.stream)).limits.max_bytes == 80 << 20
-            await stream_sizing(admin.transport, "agentbus_plant_log", 256 << 20).raise_default(2 << 30)
+            await extensions_of(admin.transport).stream_sizing("agentbus_plant_log", 256 << 20).raise_default(2 << 30)
             await make_room_for_records(admin.transport, world.realm.state)
             states = [await admin.transport.stream_state(f"KV_plant_entity-{name}") for name in names]
             assert [each.limits.max_bytes >> 20 for each in states] == [80] * 99 + [160]

@@ -15,6 +15,7 @@ from ...._support._storage_defaults import REPLICAS
 from ....errors import AgentBusError, Closed, StorageFailed, StorageFull
 from ....observability._loggers import get_logger
 from ....transports._domains import uplink_hint
+from ....transports._extensions import extensions_of
 from ....transports._interface import StoredMessage, has_custom_permissions, makes_streams
 from ....transports._stream_specs import StreamLimits, WriteRefused, is_missing_stream
 from ..._bus import Bus
@@ -54,7 +55,7 @@ class RecordStream:
         if uplink_hint(transport):
             return False
         if self._is_permitted is None and has_custom_permissions(transport):
-            self._is_permitted = await getattr(transport, "_may_read")(self.streams.seen)  # noqa: B009
+            self._is_permitted = await extensions_of(transport).may_read(self.streams.seen)
             if not self._is_permitted:
                 get_logger("agentbus", realm=self._bus.subjects.realm).warning(
                     "repeated requests and jobs are not compared with their earlier attempts, as without JetStream",

@@ -81,10 +81,10 @@ class NewestCopies:
 
     async def holds(self, state: StreamState) -> list[Hold]:
         """Return a hold on those messages, with `oldest`. Raises `AgentBusError`."""
-        origin_of = getattr(self._transport, "_origin_of", None)
         layout = await layout_of(self._transport, self._stream)
-        if origin_of is None or layout is None:
+        if layout is None or not isinstance(self._transport, DomainTransport):
             return []
+        origin_of = self._transport.origin_of
         saved = await last_before(self._transport, self._stream, state, state.time_s - UNSAVED_S)
         active = sum(bool(source.copied) for source in layout.sources.values())
         stop = max(saved, self._scanned if self._scanned <= state.last else 0)

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import cast
 
 from ...._support._subjects import ALL, overlap
+from ....transports._extensions import extensions_of
 from ....transports._interface import Inspecting, StoredMessage, StreamState, Transport
 from ._holds import Hold
 
@@ -75,7 +76,7 @@ async def remove_finished(transport: Transport, stream: str, holds: Sequence[Hol
     async def remove(group: tuple[str, list[Hold]]) -> None:
         pattern, own = group
         start = 1
-        if getattr(transport, "_purges_patterns", True):
+        if extensions_of(transport).purges_patterns:
             start = min((hold.oldest for hold in own), default=cut + 1)
             await transport.purge(stream, pattern, before=start)
         await _delete_each(transport, stream, pattern, own, range(start, cut + 1))
