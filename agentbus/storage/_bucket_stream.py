@@ -81,6 +81,12 @@ class BucketStream:
         are_slow = getattr(self._transport, "_batches_are_slow", None)
         return are_slow is not None and are_slow(self._prefix)
 
+    @property
+    def is_grouping(self) -> bool:
+        """Whether the transport is sending this stream's writes in groups, which an atomic batch joins at no cost."""
+        is_grouping = getattr(self._transport, "_is_grouping", None)
+        return is_grouping is not None and is_grouping(self._prefix)
+
     def now(self) -> float:
         """See `Backend.now`."""
         self._loop = self._loop or asyncio.get_running_loop()

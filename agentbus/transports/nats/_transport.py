@@ -570,6 +570,11 @@ class NatsTransport(DomainAccess):
         grouper = self._stream.grouper_for(self._stream.routed(prefix))
         return grouper is not None and grouper.costs.batches_are_slow
 
+    def _is_grouping(self, prefix: str) -> bool:
+        """Return `WriteGrouper.is_grouping` for the stream whose subjects start with `prefix`."""
+        grouper = self._stream.grouper_for(self._stream.routed(prefix))
+        return grouper is not None and grouper.is_grouping
+
     def _write_failed(self, subject: str, error: StorageFailed) -> None:
         if not isinstance(error, Conflict):
             self._failed_writes.failed(subject, str(error))
