@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from .._support._subjects import check_subject
 from ..errors import StorageFull, SubjectError
+from ..transports._extensions import extensions_of
 from ..transports._interface import StoredMessage, Transport, Write, last_confirmed
 from ..transports._stream_specs import MARKER, BlindWrite
 from ._bucket_reserve import BucketReserve
@@ -76,22 +77,18 @@ class BucketStream:
 
     async def read_offsets(self) -> Revisions:
         """Return the offsets that restores have recorded for the stream. Raises `StorageFailed`."""
-        read_metadata = getattr(self._transport, "_stream_metadata", None)  # Only NATS has backups.
-        if read_metadata is None:
-            return NEVER_RESTORED
-        return Revisions.from_metadata(self.name, await read_metadata(self.name, self.timeout_s))
+        metadata = await extensions_of(self._transport).stream_metadata(self.name, self.timeout_s)
+        return Revisions.from_metadata(self.name, metadata)
 
     @property
     def batches_are_slow(self) -> bool:
         """Whether the transport has measured that two writes in a row take less time than one atomic batch."""
-        are_slow = getattr(self._transport, "_batches_are_slow", None)
-        return are_slow is not None and are_slow(self._prefix)
+        return extensions_of(self._transport).batches_are_slow(self._prefix)
 
     @property
     def is_grouping(self) -> bool:
         """Whether the transport is sending this stream's writes in groups, which an atomic batch joins at no cost."""
-        is_grouping = getattr(self._transport, "_is_grouping", None)
-        return is_grouping is not None and is_grouping(self._prefix)
+        return extensions_of(self._transport).is_grouping(self._prefix)
 
     def now(self) -> float:
         """See `Backend.now`."""
@@ -149,8 +146,7 @@ class BucketStream:
 
     def _count_refusal(self, key: str, error: StorageFull) -> None:
         """Let the transport's statistics count a write that was not sent, as if the broker had refused it."""
-        if (write_failed := getattr(self._transport, "_write_failed", None)) is not None:
-            write_failed(self.subject(key), error)
+        extensions_of(self._transport).write_failed(self.subject(key), error)
 
     def entry(self, message: StoredMessage) -> Entry:
         """Convert a message of the stream."""

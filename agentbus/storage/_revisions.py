@@ -25,6 +25,7 @@ from dataclasses import dataclass, replace
 from .._support._storage_defaults import ENTITY_PREFIX, GATEWAY_BUCKET, IMPOSSIBLE_SEQUENCE, STORAGE_S
 from ..errors import StorageFailed
 from ..messaging._durable._durable_streams import seen_spec
+from ..transports._extensions import extensions_of
 from ..transports._interface import StreamSpec, Transport, makes_streams
 
 KEY = "agentbus-revision-offsets"
@@ -97,9 +98,8 @@ async def with_realm_offset(
 
     The spec of any other stream is returned unchanged. Raises `StorageFailed`.
     """
-    read_metadata = getattr(transport, "_stream_metadata", None)  # Only NATS has backups.
     bucket = spec.name.removeprefix(f"KV_{realm}_")
-    if read_metadata is None or not makes_streams(transport) or bucket == spec.name or not records_offsets(bucket):
+    if not makes_streams(transport) or bucket == spec.name or not records_offsets(bucket):
         return spec
-    metadata = await read_metadata(seen_spec(realm, 1).name, timeout_s)
+    metadata = await extensions_of(transport).stream_metadata(seen_spec(realm, 1).name, timeout_s)
     return replace(spec, metadata={**spec.metadata, KEY: metadata[KEY]}) if KEY in metadata else spec

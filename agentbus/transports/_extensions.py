@@ -97,8 +97,12 @@ class TransportExtensions:
     def allow_groups(self, spec: StreamSpec) -> None:
         """Let concurrent writes share their syncs in a stream for which this node may not call `ensure_stream`."""
 
-    def _batches_are_slow(self, prefix: str) -> bool:
+    def batches_are_slow(self, prefix: str) -> bool:
         """Return whether two writes in a row are faster than one atomic batch, in the stream of a subject prefix."""
+        return False
+
+    def is_grouping(self, prefix: str) -> bool:
+        """Return whether the next write to the stream of a subject prefix will probably join a group."""
         return False
 
     # -- failing writes --------------------------------------------------------------------------------------------
@@ -113,7 +117,7 @@ class TransportExtensions:
         """For how long and why writes have been failing although the transport is connected."""
         return None
 
-    def _write_failed(self, subject: str, error: StorageFailed) -> None:
+    def write_failed(self, subject: str, error: StorageFailed) -> None:
         """Count a failed write towards `write_outage`."""
 
     # -- streams ---------------------------------------------------------------------------------------------------
@@ -123,7 +127,7 @@ class TransportExtensions:
         """Whether consumers keep their other messages if a purge matches one of their filters."""
         return True
 
-    async def _stream_metadata(self, stream: str, timeout_s: float) -> dict[str, str]:
+    async def stream_metadata(self, stream: str, timeout_s: float) -> dict[str, str]:
         """Return a stream's metadata, in which a restore records its offsets. Raises `StorageFailed`."""
         return {}
 

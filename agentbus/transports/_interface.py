@@ -566,13 +566,6 @@ class SignatureSharing(Protocol):
 
 
 @runtime_checkable
-class RestrictedTransport(Protocol):
-    """A transport that may lack the permission to create, change and purge streams. Other transports always have it."""
-
-    makes_streams: bool
-
-
-@runtime_checkable
 class ConfirmedReading(Protocol):
     """An optional interface of transports that can rule out an answer from a deposed leader."""
 

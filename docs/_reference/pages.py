@@ -24,7 +24,7 @@ HIDDEN = {
         *("allow_groups", "batches_are_slow", "change_stream", "consumer_descriptions", "has_custom_permissions"),
         *("last_rejection", "lend_room", "lost_by_leader", "may_read", "origin_of", "purges_patterns", "read_current"),
         *("receive_window", "stream_metadata", "stream_sizing", "upload_window_bytes", "write_failed"),
-        *("has_role", "makes_streams", "migration_time_s"),
+        *("has_role", "is_grouping", "makes_streams", "migration_time_s"),
     ),
 }
 """Methods for the packages of agentbus, not for programs."""

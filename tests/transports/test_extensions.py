@@ -1,9 +1,12 @@
 """A custom transport needs only the members of `Transport`, and agentbus declares all others that it uses."""
 
+import re
+from pathlib import Path
 from typing import get_protocol_members
 
 import pytest
 
+import agentbus
 from agentbus import Agent, Message, Node, on, rpc
 from agentbus.storage import Bucket
 from agentbus.transport import Transport
@@ -11,6 +14,8 @@ from agentbus.transports._extensions import TransportExtensions, extensions_of
 from agentbus.transports.memory import MemoryBroker, MemoryTransport
 from agentbus.transports.nats import NatsTransport
 from harness.waiting import until
+
+PROBE = re.compile(r'(?:get|has)attr\(\s*[\w.]*(?:transport|wire)[\w()]*,\s*"(\w+)"')
 
 
 class Order(Message, package="tests.extensions"):
@@ -77,10 +82,16 @@ def test_forwarding_wrapper_keeps_the_extensions_of_its_transport():
     inner = NatsTransport("nats://unused.invalid", restricted=True, makes_streams=False)
     extensions = extensions_of(Wrapper(inner))
     assert (extensions.has_role, extensions.makes_streams) == (True, False)
-    assert extensions._stream_metadata == inner._stream_metadata
+    assert extensions.stream_metadata == inner.stream_metadata
 
 
 def test_nats_transport_overrides_every_method_and_property():
     declared = {name: member for name, member in vars(TransportExtensions).items() if hasattr(member, "__get__")}
     inherited = [name for name, member in declared.items() if name[0] != "_" and getattr(NatsTransport, name) is member]
     assert inherited == []
+
+
+def test_no_module_probes_a_transport_for_an_undeclared_member():
+    sources = (path.read_text("utf-8") for path in Path(agentbus.__file__).parent.rglob("*.py"))
+    probed = {name for source in sources for name in PROBE.findall(source)}
+    assert probed == {"last_confirmed"}, "Declare the member in `TransportExtensions`, and use `extensions_of`."

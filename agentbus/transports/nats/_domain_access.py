@@ -194,7 +194,7 @@ class DomainAccess(TransportExtensions):
             first_sequence=config.get("first_seq", 1),
         )
 
-    async def _stream_metadata(self, stream: str, timeout_s: float) -> dict[str, str]:
+    async def stream_metadata(self, stream: str, timeout_s: float) -> dict[str, str]:
         """Return a stream's metadata, which is empty if the stream is missing or this user may not read it."""
         what, deadline = f"stream {stream!r} could not be opened", asyncio.get_running_loop().time() + timeout_s
         try:

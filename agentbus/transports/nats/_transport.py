@@ -533,7 +533,7 @@ class NatsTransport(DomainAccess):
                     subject, body, message_id, headers, expected, among, ttl_s, timeout_s
                 )
         except StorageFailed as error:
-            self._write_failed(subject, error)
+            self.write_failed(subject, error)
             raise
         if self._failed_writes.series:
             self._failed_writes.succeeded(subject)
@@ -555,7 +555,7 @@ class NatsTransport(DomainAccess):
         try:
             stored = await self._storing.store_all(writes, message_id, storage_timeout_s(self, timeout_s))
         except StorageFailed as error:
-            self._write_failed(writes[-1].subject, error)
+            self.write_failed(writes[-1].subject, error)
             raise
         self._failed_writes.succeeded(writes[-1].subject)
         return stored
@@ -563,17 +563,17 @@ class NatsTransport(DomainAccess):
     def allow_groups(self, spec: StreamSpec) -> None:
         self._stream.allow_groups(spec)
 
-    def _batches_are_slow(self, prefix: str) -> bool:
+    def batches_are_slow(self, prefix: str) -> bool:
         """Return `WriteCosts.batches_are_slow` for the stream whose subjects start with `prefix`."""
         grouper = self._stream.grouper_for(self._stream.routed(prefix))
         return grouper is not None and grouper.costs.batches_are_slow
 
-    def _is_grouping(self, prefix: str) -> bool:
+    def is_grouping(self, prefix: str) -> bool:
         """Return `WriteGrouper.is_grouping` for the stream whose subjects start with `prefix`."""
         grouper = self._stream.grouper_for(self._stream.routed(prefix))
         return grouper is not None and grouper.is_grouping
 
-    def _write_failed(self, subject: str, error: StorageFailed) -> None:
+    def write_failed(self, subject: str, error: StorageFailed) -> None:
         if not isinstance(error, Conflict):
             self._failed_writes.failed(subject, str(error))
 
