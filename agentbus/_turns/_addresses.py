@@ -8,7 +8,7 @@ These digests are stored, so they must never change.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import sha256
 
 from .._support._subjects import check_name
@@ -26,12 +26,15 @@ class TurnAddress:
     Attributes:
         id: The id that the caller has chosen.
         owner: The `CallerScope.owner` of that caller.
+        content: The digest of the request that this process has submitted, if any. Another request can still win the
+            id until a host has accepted the submitted one.
     """
 
     agent: str
     method: str
     id: str
     owner: str = ""
+    content: bytes = field(default=b"", compare=False)
 
     def __post_init__(self) -> None:
         check_name(self.agent, "agent")

@@ -41,11 +41,13 @@ async def submit[Q: Message, R: Message](
     if durable.id_of is not None and chosen and await has_earlier_turn(speaker, to, chosen):
         return turn(speaker, method, to, chosen)
     address = await submit_request(speaker, to, durable.method, request, chosen, budget)
-    return turn(speaker, method, to, address.id)
+    return turn(speaker, method, to, address.id, address.content)
 
 
-def turn[R: Message](speaker: Speaker, method: Endpoint[Any, R], to: str, chosen: str) -> upward.TurnHandle[R]:
-    """See `Node.turn`."""
+def turn[R: Message](
+    speaker: Speaker, method: Endpoint[Any, R], to: str, chosen: str, content: bytes = b""
+) -> upward.TurnHandle[R]:
+    """See `Node.turn`. For `content`, see `TurnAddress`."""
     from ._handle import named_handle
 
     durable, request_type = _durable(method, to, "turn"), full_name(method.request)
@@ -55,6 +57,7 @@ def turn[R: Message](speaker: Speaker, method: Endpoint[Any, R], to: str, chosen
         durable.method,
         chosen,
         method.reply,
+        content=content,
         request_type=request_type,
         is_streamed=durable.is_joined,
         signals=durable.signals,

@@ -44,6 +44,7 @@ from ._manual_retry import request_retry
 from ._parked_turns import REDELIVERY_S
 from ._replaying_context import TurnContext
 from ._submitted_events import SubmittedEvent, SubmittedEvents
+from ._submitting import other_request
 from ._turn_lookup import FoundTurn, find_receipt
 from ._waiting import POLL_S, RETRY_S, TurnWaiter
 
@@ -55,7 +56,7 @@ class LocatedTurn(NamedTuple):
     """The result of `locate`.
 
     Attributes:
-        turn: The latest journal. It does not exist yet unless `has_journal`.
+        turn: The latest journal. Unless `has_journal`, it may not exist, and the request may still join another turn.
         receipt: The receipt, once a host has accepted the turn.
         event: Until then, the submitted request.
     """
@@ -67,15 +68,18 @@ class LocatedTurn(NamedTuple):
 
 
 async def locate(speaker: Speaker, address: TurnAddress, request_type: str = "") -> LocatedTurn:
-    """Find the turn with an address. Call this in the node's event loop. Raises `TurnNotFound`."""
+    """Find the turn with an address. Call this in the node's event loop. Raises `TurnNotFound` and `Refused`."""
     port, agent, owner = speaker._port(), address.agent, address.owner
     bus = port.bus
     bucket = await bus.shared(JournalStore).bucket()
     if (receipt := await find_receipt(bus, bucket, address, request_type)) is not None:
+        if address.content and receipt.content != address.content:
+            raise other_request(address)
         return LocatedTurn(FoundTurn(agent, receipt.turn, owner), True, receipt)
     event, _ = await bus.shared(SubmittedEvents).read(port, address.topic, owner, request_type)
     if event is not None:
-        has_journal = await get_confirmed(bucket, f"{key_of(agent, event.turn)}.0") is not None
+        # A journal's first value precedes the receipt, which another request can win. A cancellation adds a value.
+        has_journal = await get_confirmed(bucket, f"{key_of(agent, event.turn)}.1") is not None
         return LocatedTurn(FoundTurn(agent, event.turn, owner), has_journal, event=event)
     if migration_time_s(bus.transport):
         for each in await earlier_chosen_turns(bus, bucket, agent, address.id, CallerScope(owner)):
@@ -95,6 +99,7 @@ def named_handle[R: Message](
     reply: type[R] = Empty,
     *,
     owner: str | None = None,
+    content: bytes = b"",
     request_type: str = "",
     is_streamed: bool = False,
     signals: Sequence[type[Message]] | None = None,
@@ -105,11 +110,12 @@ def named_handle[R: Message](
         chosen: The id that the turn's caller has chosen.
         reply: The type of the chunks. With the default, their fields are unknown fields of an `Empty`.
         owner: The `CallerScope.owner` of the turn. The default is the scope of `speaker`.
+        content: See `TurnAddress`.
         request_type: The full name of the request's type, which saves two reads in each call.
         is_streamed: Whether the method yields chunks, which only its agent can join.
         signals: The method's ``signals=``. Without them, `TurnHandle.signal` does not check the type.
     """
-    address = TurnAddress(agent, method, chosen, speaker._caller_scope().owner if owner is None else owner)
+    address = TurnAddress(agent, method, chosen, speaker._caller_scope().owner if owner is None else owner, content)
     return TurnHandle(speaker, address, reply, request_type, is_streamed=is_streamed, signals=signals)
 
 
@@ -268,7 +274,8 @@ class TurnHandle[R: Message]:
                 continue
             try:  # The first read does not wait. A request that joins another turn causes no notice.
                 if await tail.next(0, pause_s) or await tail.next(0, max(pause_s, feeds.poll_pause_s)):
-                    return located.turn
+                    with suppress(TurnNotFound):
+                        await tail.next(1, pause_s)  # The receipt decides which turn answers, and precedes the claim.
             finally:
                 tail.close()
             pause_s = min(2 * pause_s, POLL_S)

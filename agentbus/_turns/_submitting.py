@@ -70,7 +70,10 @@ async def submit_request(
         await _Submission(speaker, turn, request, budget).add_to_outbox()
         return turn
 
+    digest = b""  # It stays empty if the call is replayed.
+
     async def send(content: Message) -> TurnSubmitted:
+        nonlocal digest
         turn, release = chosen, keep_id
         if turn is None and (ids := speaker._automatic_ids()) is not None:
             cause, release = ids.take("", content, receiver)
@@ -83,10 +86,11 @@ async def submit_request(
         except BaseException:
             release()
             raise
+        digest = submission.digest
         return TurnSubmitted(id=turn)
 
     call = OutgoingCall(Route("submit", receiver, "", chosen or ""), request, send, TurnSubmitted)
-    return address((await speaker._recorded(call)).id)
+    return address((await speaker._recorded(call)).id, content=digest)
 
 
 async def has_earlier_turn(speaker: Speaker, agent: str, chosen: str) -> bool:
@@ -124,6 +128,11 @@ class _Submission:
     def _events(self) -> SubmittedEvents:
         return self._port.bus.shared(SubmittedEvents)
 
+    @property
+    def digest(self) -> bytes:
+        """The form of the request in `TurnReceipt.content`."""
+        return sha256(self._asked.request).digest()
+
     async def store(self, *, is_random: bool) -> None:
         """Store the event, unless the turn exists. No turn has an id that was just chosen at random."""
         speaker = self._speaker
@@ -150,7 +159,7 @@ class _Submission:
         receipt = await find_receipt(bus, bucket, self._address, self._asked.submission.type, confirmed=False)
         if receipt is None:
             return False
-        if receipt.content != sha256(self._asked.request).digest():
+        if receipt.content != self.digest:
             raise other_request(self._address)
         # A request's host may have died between its receipt and its event.
         return receipt.is_submitted

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from threading import get_ident
 
-from ...errors import AgentBusError, NotConnected, SchemaMismatch, Unauthorized
+from ...errors import AgentBusError, Closed, NotConnected, SchemaMismatch, Unauthorized
 from ...transports._interface import FlushNotifying, FrameGuard, Transport
 from .._encoding._frames import encode_one
 from .._encoding._serialization import FAILURE_TYPE, PLAIN, SEALED, Cause, Frame, encode_frame
@@ -129,6 +129,8 @@ class FrameSender:
         self.storing[write] = self.loop.time()
         try:
             return await write
+        except Closed as error:
+            raise unconfirmed_error() from error
         finally:
             del self.storing[write]
 
@@ -399,3 +401,11 @@ class FrameSender:
             self._sealed_takers = tuple(taker for taker in self._sealed_takers if taker is not take)
 
         return end
+
+
+def unconfirmed_error() -> Closed:
+    """Return the error of a durable event that the end of its node has interrupted."""
+    return Closed(
+        "the node has stopped before the broker confirmed the event, which may or may not have been stored. Await "
+        "each publish before you stop the node. Only an event with id= can safely be published again."
+    )

@@ -268,8 +268,10 @@ async def test_id_is_free_a_day_after_the_end(sim):
     with pytest.raises(TurnNotFound):
         await turn.state()
     await sim.stop("a")
-    await submit(web, kind, Order(text="car"))
+    later = await submit(web, kind, Order(text="car"))
     await host(sim, kind, "b")
-    await turn.result()
+    await later.result()
+    with pytest.raises(Refused, match="another request"):
+        await turn.result()
     await sim.sleep(60)
     assert charges == ["boat", "car"]
