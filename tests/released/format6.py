@@ -279,8 +279,8 @@ class Assistant(Agent):
 
 
 async def store_parked_turn(node, text):
-    from agentbus._turns._journal_store import JournalStore
-    from agentbus._turns._parked_turns import read_wait
+    from agentbus.storage.turns._journal_store import JournalStore
+    from agentbus.storage.turns._parked_turns import read_wait
 
     async def is_parked():
         wait = await read_wait(await node.bus.shared(JournalStore).bucket(), "assistant", reply.id)

@@ -322,7 +322,7 @@ async def leave_turn(node, name):
 
 async def store_turns(node, operator, clerk):
     from agentbus._inspection._turns import TurnFinder
-    from agentbus._turns import _sleeping
+    from agentbus.storage.turns import _sleeping
 
     async def is_retrying():
         [turn] = await finder.find("turn-retrying")
