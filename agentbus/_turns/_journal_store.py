@@ -34,9 +34,7 @@ class JournalStore:
 
     async def bucket(self) -> Bucket:
         """Return the bucket, which is created on first use. Raises `StorageFailed`, `Unauthorized`."""
-        if self._bucket is not None:
-            return self._bucket
-        async with self._lock:
+        async with self._lock:  # Later callers must not overtake those that wait for the first use.
             if self._bucket is None:
                 self._bucket = await UnconfirmedBucket.open(
                     self._bus.transport,
