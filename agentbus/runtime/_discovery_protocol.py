@@ -165,7 +165,7 @@ def response(
     if verb == "INFO":
         body["description"] = info.description
         body["endpoints"] = list(_endpoints(info))
-        body["metadata"]["behaviors"] = json.dumps(dict(_behaviors(info.behaviors, info.name, info.node)))
+        body["metadata"]["behaviors"] = json.dumps(dict(_behaviors(info.behaviors, info.name)))
         if info.policies:
             body["metadata"]["policies"] = json.dumps(dict(info.policies))
     elif verb == "STATS":
@@ -236,9 +236,10 @@ def agent_data(statistics: AgentStatistics) -> dict[str, object]:
     return data
 
 
-def _behaviors(behaviors: Behaviors, agent: str, node: str) -> Iterator[tuple[str, str]]:
+def _behaviors(behaviors: Behaviors, agent: str) -> Iterator[tuple[str, str]]:
+    """`{node}` stays in a topic, because `agentbus load` applies the description to all copies."""
     for spec in behaviors.on:
-        yield spec.name, f"on {describe(spec)}".replace("{agent}", agent).replace("{node}", node)
+        yield spec.name, f"on {describe(spec)}".replace("{agent}", agent)
     for rpc in behaviors.rpc:
         yield rpc.name, f"rpc {full_name(rpc.type)} -> {full_name(rpc.reply)}"
     for tick in behaviors.every:

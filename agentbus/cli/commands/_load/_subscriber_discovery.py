@@ -58,7 +58,7 @@ def read_subscribers(services: Sequence[Service]) -> list[EventSubscriber]:
             if found := _HEARS.fullmatch(description):
                 kind, topic, queue, durable = found.groups()
                 topic = "" if topic == "none" else topic
-                pool = (durable or queue or "").replace("{agent}", service.name)
+                pool = durable or queue or ""
                 if not pool and service.name in singletons:  # Only one of the copies receives each event.
                     pool = f"{service.name}.{name}"
                 subscribers.append(EventSubscriber(service.name, name, service.node, kind, topic, pool, bool(durable)))
