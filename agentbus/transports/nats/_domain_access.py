@@ -53,7 +53,8 @@ class DomainAccess(TransportExtensions):
 
     def _attach(self, stream: JetStream) -> None:
         """Use this JetStream client for all stored messages."""
-        self._stream, stream.restricted = stream, self.has_role
+        self._stream = stream
+        stream.restricted = self.has_role
         stream.window.lag_s = self._lag_s
         self._restores = RestoreDetector(stream, lambda: self._links.links, self._log)
         self._storing = StreamPublisher(stream, self._restores)
