@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
+from hashlib import sha256
 from typing import NamedTuple
 
 from google.protobuf.empty_pb2 import Empty
@@ -78,6 +79,8 @@ async def locate(speaker: Speaker, address: TurnAddress, request_type: str = "")
         return LocatedTurn(FoundTurn(agent, receipt.turn, owner), True, receipt)
     event, _ = await bus.shared(SubmittedEvents).read(port, address.topic, owner, request_type)
     if event is not None:
+        if address.content and event.asked is not None and sha256(event.asked.request).digest() != address.content:
+            raise other_request(address)
         # A journal's first value precedes the receipt, which another request can win. A cancellation adds a value.
         has_journal = await get_confirmed(bucket, f"{key_of(agent, event.turn)}.1") is not None
         return LocatedTurn(FoundTurn(agent, event.turn, owner), has_journal, event=event)

@@ -39,6 +39,29 @@ async def test_signal_of_an_earlier_turn_with_the_same_id_does_not_count(sim):
     assert await texts(turn) == ["yes"]
     await sim.skip(2 * DAY_S)
     await sim.sleep(60)
-    await web.submit(kind.review, Case(text="again"), to="review", id="t")
+    turn = await web.submit(kind.review, Case(text="again"), to="review", id="t")
     await turn.signal(NO, id="click")
     assert await texts(turn) == ["no"]
+
+
+@pytest.mark.parametrize("is_accepted", [False, True])
+def test_handle_of_an_expired_turn_does_not_signal_another_request_with_its_id(is_accepted):
+    async def scenario(sim):
+        web, expired = await started(sim, kind := reviewer(receiving()))
+        await expired.signal(YES)
+        assert await texts(expired) == ["yes"]
+        await sim.skip(2 * DAY_S)
+        await sim.sleep(60)
+        await sim.stop("a")
+        turn = await web.submit(kind.review, Case(text="again"), to="review", id="t")
+        if is_accepted:
+            await sim.restart("a")
+            await sim.sleep(10)
+        with pytest.raises(Refused, match="another request"):
+            await expired.signal(YES)
+        if not is_accepted:
+            await sim.restart("a")
+        await turn.signal(NO)
+        assert await texts(turn) == ["no"]
+
+    Simulation().run(scenario)
