@@ -53,6 +53,8 @@ class NestedRequests:
     def update(self, *, leaving: bool) -> None:
         """Find the draining handlers. `leaving` means that all partitions are about to drain."""
         self.chains = {}
+        if not self._running:
+            return
         draining = {lane: each for lane, each in self._running.items() if _delays_release(lane, leaving)}
         for transaction in islice(draining.values(), MAX_CHAINS):
             chain = _chain_of(transaction.inbound)

@@ -70,6 +70,8 @@ class NodeHeartbeat:
 
     def _send(self) -> None:
         self._schedule()
+        if not any(copy.view.others for copy in self._copies.values()):
+            return
         working = {name: revision for name, copy in self._copies.items() if (revision := copy.working_revision())}
         heartbeat = EntityNodeHeartbeat(revisions=working)
         reached: set[int] = set()
