@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import lru_cache
 from heapq import heappop, heappush
 from math import inf
 
@@ -32,13 +33,15 @@ class PendingReminders:
 
     def update(self, streams: Iterable[MemoryStream], clock_s: float) -> None:
         """Read the new entries, and forget the entries that were replaced."""
-        buckets = {each.spec.name: each for each in streams if _index_of(each)}
+        buckets = {each.spec.name: each for each in streams if _index_of(each.spec.name)}
 
         def is_current(name: str, sequence: int) -> bool:
             return name in buckets and buckets[name].get(sequence) is not None
 
         for name, bucket in buckets.items():
-            patterns = [f"{subject.removesuffix('>')}{_index_of(bucket)}" for subject in bucket.spec.subjects]
+            if self._positions.get(name) == bucket.last_sequence:
+                continue
+            patterns = [f"{subject.removesuffix('>')}{_index_of(name)}" for subject in bucket.spec.subjects]
             for entry in bucket.since(patterns, self._positions.get(name, 0)):
                 if len(entry.body) == DUE.size:
                     heappush(self._future, (DUE.unpack(entry.body)[0], name, entry.sequence))
@@ -48,8 +51,9 @@ class PendingReminders:
         self.overdue = [each for each in self.overdue if is_current(*each)]
 
 
-def _index_of(stream: MemoryStream) -> str:
+@lru_cache(maxsize=256)
+def _index_of(stream: str) -> str:
     """Return the pattern of the keys that index reminders in a stream, or an empty string."""
-    if f"_{ENTITY_PREFIX}" in stream.spec.name:
+    if f"_{ENTITY_PREFIX}" in stream:
         return "due.>"
-    return f"{one_key_prefix('*')}due.>" if stream.spec.name.endswith(f"_{BUCKET}") else ""
+    return f"{one_key_prefix('*')}due.>" if stream.endswith(f"_{BUCKET}") else ""

@@ -10,11 +10,14 @@ from __future__ import annotations
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from math import inf
 from typing import NamedTuple
 
 CAPACITY = 1_000_000
 """The default number of events that a log keeps."""
+RECENT_BODIES = 64
+"""A body is recorded when it is sent or stored, and for each delivery, so the digests of recent bodies are cached."""
 _ROUTINE_KINDS = frozenset({"send", "deliver", "drop", "store", "job", "follow", "answer", "settle", "note", "skip"})
 
 
@@ -61,6 +64,10 @@ def matches(event: Event, kind: str, source: str, target: str, subject: str) -> 
     )
 
 
+def _digest(body: bytes) -> int:
+    return zlib.crc32(bytes(sorted(body)))
+
+
 class EventLog:
     """The events of one run. ``str(log)`` and ``bytes(log)`` give one line per event.
 
@@ -73,6 +80,7 @@ class EventLog:
         self._now = now
         self._events: deque[Event] = deque(maxlen=capacity)
         self._count = 0
+        self._digest = lru_cache(RECENT_BODIES)(_digest)
         self.changed_s = -inf  # the time of the last start, stop or fault
         self.listeners: list[Callable[[Event], None]] = []  # They are called inside the broker, and must not change it.
 
@@ -80,7 +88,7 @@ class EventLog:
         self, kind: str, source: str, target: str = "", subject: str = "", body: bytes = b"", reason: str = ""
     ) -> None:
         """Append an event at the current time. It can be the `on_event` callback of a `MemoryBroker`."""
-        digest = zlib.crc32(bytes(sorted(body))) if body else 0
+        digest = self._digest(bytes(body)) if body else 0
         event = Event(self._now(), kind, source, target, subject, len(body), digest, reason)
         self._events.append(event)
         self._count += 1

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable, Iterator
-from heapq import heapify
 from math import floor, inf
 
 from .._lowlevel.workers import RunningHandlers
@@ -28,7 +27,7 @@ from ._pending_reminders import PendingReminders
 from ._simulated_nodes import NodeRegistry
 from ._simulated_process import SimulatedNode
 from ._simulation_event_log import EventLog
-from ._traced_timers import JumpRule, TracedTimer, advance_schedule, advance_timers, is_fast_timer
+from ._traced_timers import JumpRule, advance_schedule, advance_timers, is_fast_timer
 from ._virtual_time import VirtualTimeLoop, elapsed_s
 
 SAMPLE_S = 0.137
@@ -132,8 +131,10 @@ class TimeSkipper:
         yield from self._reminders.overdue
         for consumer in storage.consumers:
             yield from consumer.unsettled
-        waiting_turns = {task for timer in self._timers() if timer.turn_wait_s is not None for task in timer.lineage}
-        for source, (task, inbound, index) in self._runs():
+        runs = list(self._runs())
+        timers = self._loop.timers.pending() if runs else ()
+        waiting_turns = {task for timer in timers if timer.turn_wait_s is not None for task in timer.lineage}
+        for source, (task, inbound, index) in runs:
             if is_fast_timer(source):
                 yield source  # All its ticks count as one activity, because it can be busy forever.
             elif hash(task) not in waiting_turns:
@@ -141,7 +142,7 @@ class TimeSkipper:
         logs = {node.streams.log for node in self._nodes()}
         clock_s = self._loop.epoch_s + self._loop.time()
         for stream in storage.streams:
-            if stream.spec.name in logs and clock_s - stream.state().last_s < READ_S:
+            if stream.spec.name in logs and clock_s - stream.last_s < READ_S:
                 yield stream
 
     def _waits_for_messages(self) -> bool:
@@ -164,15 +165,12 @@ class TimeSkipper:
 
     # -- jumping ---------------------------------------------------------------------------------------------------
 
-    def _timers(self) -> list[TracedTimer]:
-        return [timer for timer in vars(self._loop)["_scheduled"] if not timer.cancelled()]
-
     def _until_next_work_s(self) -> float:
         loop = self._loop
         handler_tasks = self._handler_tasks()
         times = [
             timer.work_due()
-            for timer in self._timers()
+            for timer in loop.timers.pending()
             if timer.rule(handler_tasks, self._worked_s) is JumpRule.ON_TIME
         ]
         if self._router.running:
@@ -184,9 +182,10 @@ class TimeSkipper:
         self._log.record("skip", "scenario", reason=f"{seconds} s")
         self._loop.epoch_s += seconds
         self._loop.skipped_s += seconds
-        timers = [each for each in self._timers() if each.rule(handler_tasks, self._worked_s) is not JumpRule.FROZEN]
+        pending = self._loop.timers.pending()
+        timers = [each for each in pending if each.rule(handler_tasks, self._worked_s) is not JumpRule.FROZEN]
         advance_timers(timers, seconds, self._loop.time())
-        heapify(vars(self._loop)["_scheduled"])
+        self._loop.timers.sort()
         for source, _ in self._runs():
             advance_schedule(source, seconds)  # A running tick has not set the timer of its successor yet.
         for stream in self._router.storage.streams:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import cache
 from types import FrameType
 
 from ..runtime._behaviors._background_tasks import PeriodicTask
@@ -39,6 +40,7 @@ _HANDLER_MODULES = frozenset(
     }
 )
 """The waits of these modules are part of the user's handler."""
+_PERIODIC_MODULE = PeriodicTask.__module__
 _TURN_MODULE = "agentbus._turns._waiting"
 
 
@@ -48,6 +50,30 @@ class JumpRule(Enum):
     ON_TIME = auto()  # The jump ends before the timer is due.
     LATE = auto()  # The timer fires when the jump has passed its time.
     FROZEN = auto()  # The skipped time does not count for the timer.
+
+
+@dataclass(frozen=True, slots=True)
+class _Origin:
+    """What the name of a module implies for the timers that it sets. `_origin_of` computes it once for each module."""
+
+    module: str
+    is_wrapper: bool
+    is_internal: bool
+    is_simulated: bool  # The module belongs to the simulation or to its broker.
+
+
+@cache
+def _origin_of(module: str) -> _Origin:
+    return _Origin(
+        module,
+        is_wrapper=module.startswith(_WRAPPERS),
+        is_internal=module.startswith("agentbus.") and module not in _HANDLER_MODULES,
+        is_simulated=module.startswith(("agentbus.testing.", "agentbus.transports.")),
+    )
+
+
+_NO_ORIGIN = _origin_of("")
+"""The origin of a timer whose task consists of a wrapper, such as `asyncio.sleep`."""
 
 
 @dataclass(slots=True, eq=False)
@@ -93,7 +119,7 @@ class TracedTimer(asyncio.TimerHandle):
         turn_wait_s: If the timer is one poll of a waiting turn, the rest of the turn's wait. Otherwise, None.
     """
 
-    __slots__ = ("_delay_s", "_module", "_periodic", "_set_s", "is_fast", "lineage", "owner", "turn_wait_s")
+    __slots__ = ("_delay_s", "_origin", "_periodic", "_set_s", "is_fast", "lineage", "owner", "turn_wait_s")
 
     def trace(self, frame: FrameType | None, now: float, task: TaskTrace) -> None:
         """Record the origin of a new timer. `frame` is the frame that sets the timer."""
@@ -102,13 +128,14 @@ class TracedTimer(asyncio.TimerHandle):
         self.lineage = task.lineage
         self.owner = task.awaiting or task
         self.turn_wait_s: float | None = None
-        self._module = ""  # This stays empty for a task that consists of a wrapper, such as `asyncio.sleep`.
+        self._origin = _NO_ORIGIN
         self._periodic: PeriodicTask | None = None
         is_wait = not task.lineage  # A callback that sets a timer can form a loop, as a sleeping task can.
         while frame is not None and (module := frame.f_globals.get("__name__", "")) != "asyncio.events":
-            if not module.startswith(_WRAPPERS):
-                self._module = module
-                if module == PeriodicTask.__module__:
+            origin = _origin_of(module)
+            if not origin.is_wrapper:
+                self._origin = origin
+                if module == _PERIODIC_MODULE:
                     owner = frame.f_locals.get("self")
                     if isinstance(owner, PeriodicTask) and not owner.busy:
                         self._periodic = owner
@@ -117,11 +144,7 @@ class TracedTimer(asyncio.TimerHandle):
                 break
             is_wait = is_wait or module != "asyncio.base_events"
             frame = frame.f_back
-        self.is_fast = is_wait and not self._is_internal and self.owner.count_wait(now, self._delay_s)
-
-    @property
-    def _is_internal(self) -> bool:
-        return self._module.startswith("agentbus.") and self._module not in _HANDLER_MODULES
+        self.is_fast = is_wait and not self._origin.is_internal and self.owner.count_wait(now, self._delay_s)
 
     def rule(self, handler_tasks: Collection[int], worked_s: float) -> JumpRule:
         """Classify the timer.
@@ -134,15 +157,14 @@ class TracedTimer(asyncio.TimerHandle):
         periodic = self._periodic
         if periodic is not None and not is_built_in(periodic.host, periodic.spec):
             return fast_rule if is_fast_timer(periodic) else JumpRule.ON_TIME
-        if self._module in _RETRY_MODULES or self.turn_wait_s is not None:
+        origin = self._origin
+        if origin.module in _RETRY_MODULES or self.turn_wait_s is not None:
             return JumpRule.ON_TIME
-        if self._module.startswith(("agentbus.testing.", "agentbus.transports.")):
-            return JumpRule.FROZEN
-        if self._is_internal and self._delay_s <= LIVENESS_S:
+        if origin.is_simulated or (origin.is_internal and self._delay_s <= LIVENESS_S):
             return JumpRule.FROZEN
         if any(number in handler_tasks for number in self.lineage):
             return JumpRule.ON_TIME
-        if self._is_internal:
+        if origin.is_internal:
             return JumpRule.LATE
         in_scenario = process_of(self.get_context()) is None
         return fast_rule if self.is_fast and not in_scenario else JumpRule.ON_TIME

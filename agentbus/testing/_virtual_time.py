@@ -19,7 +19,6 @@ import threading
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextvars import Context
 from functools import partial
-from heapq import heappush
 from math import inf, nextafter
 from pathlib import Path
 from types import CodeType, FrameType
@@ -30,6 +29,7 @@ from .._lowlevel.workers import RunningHandlers
 from ._ready_queue import ReadyQueue
 from ._simulated_process import Process, adopt, outside_processes, process_of
 from ._simulation_errors import NotSimulated, SimulationDeadlock, SimulationFailed, SimulationStalled, SimulationTimeout
+from ._timer_queue import TimerQueue
 from ._traced_timers import TaskTrace, TracedTimer
 
 MOST = 20
@@ -41,6 +41,10 @@ MAX_TURNS = 1_000_000
 """The number of loop iterations at one instant after which the simulation counts as stalled."""
 COLLECT_EVERY = 20_000
 """Loop iterations between two collections of young garbage. Fixed points keep the effects of finalizers repeatable."""
+RESOLUTION_S = 1e-9
+"""A timer fires if it is due within this time."""
+MAX_STEP_S = 86_400.0
+"""As in asyncio, one loop iteration waits at most this long."""
 _OUTSIDE = {
     "a thread": (
         "run_in_executor",
@@ -148,7 +152,7 @@ class VirtualClock(selectors.BaseSelector):
         if timeout is None or (timeout > 0.0 and self.is_idle()):
             raise self._give_up(SimulationDeadlock, "the scenario is waiting, but nothing can ever happen again")
         if timeout <= 0.0:
-            if self.now + 1e-9 == self.now:  # After 194 days, asyncio's tolerance for a due timer is lost in rounding.
+            if self.now + RESOLUTION_S == self.now:  # After 194 days, the resolution is lost in rounding.
                 self.now = nextafter(self.now, inf)
             self._still += 1
             if self._still > MAX_TURNS:
@@ -186,12 +190,17 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     Attributes:
         breaches: One `NotSimulated` error for each attempt to do something that virtual time does not support, oldest
             first.
+        timers: The timers that have not fired yet.
     """
 
     epoch_s = EPOCH_S  # The broker's Unix time is this plus the loop's time.
     skipped_s = 0.0  # the seconds that `Simulation.skip` has jumped over
     hears_signals = False
     computes_inline = True  # `Context.work` runs its functions on the loop
+    # asyncio sets these attributes, and the type stubs omit them.
+    _closed: bool
+    _debug: bool
+    _stopping: bool
 
     def __init__(self, limit_s: float) -> None:
         self._virtual = VirtualClock(limit_s, self._gave_up)
@@ -199,13 +208,32 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         self._callback_trace = TaskTrace()  # stands for all code that runs outside of tasks
         self._thread = threading.get_ident()
         self.breaches: list[NotSimulated] = []
+        self.timers = TimerQueue()
         super().__init__(self._virtual)
-        self._clock_resolution = 1e-9  # asyncio fires timers early by the real clock's resolution: 16 ms on Windows.
         self._virtual.is_idle = self._only_samples
         self.on_step: Callable[[NumberedTask[Any]], None] | None = None  # is called after each step of a node's task
         # A task that sleeps in a `finally` block after a crash would never wake up, so it is cancelled again.
-        self._ready = ReadyQueue(self, lambda process: cancel(*tasks_of(process)), self._observed)
+        self._ready = ReadyQueue(lambda process: cancel(*tasks_of(process)), self._observed)
         self._outside = outside_processes()
+
+    def _run_once(self) -> None:
+        """Run one loop iteration. This follows asyncio's method, without the parts for I/O and for slow callbacks."""
+        clock = self._virtual
+        due_s = self.timers.next_due()
+        if self._ready or self._stopping:
+            clock.select(0.0)
+        else:
+            clock.select(None if due_s is None else min(due_s - clock.now, MAX_STEP_S))
+        self.timers.pop_due(clock.now + RESOLUTION_S, self._ready.append)
+        self._ready.run()
+
+    def _timer_handle_cancelled(self, handle: Any) -> None:
+        if handle._scheduled:
+            self.timers.cancelled += 1
+
+    def close(self) -> None:
+        super().close()
+        self.timers.clear()
 
     def _observed(self, handle: Any) -> asyncio.Handle:
         """If a handle is a step of a task, return a handle that calls `on_step` after it."""
@@ -220,10 +248,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
     def _only_samples(self) -> bool:
         """A node samples a waiting handler forever, which must not hide a deadlock."""
-        for timer in vars(self)["_scheduled"]:
-            if not timer.cancelled() and not isinstance(getattr(timer._callback, "__self__", None), RunningHandlers):
-                return False
-        return True
+        return _is_sample(self.timers.first()) and all(map(_is_sample, self.timers.pending()))
 
     @property
     def virtual(self) -> VirtualClock:
@@ -238,6 +263,13 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         """Return the unfinished tasks in creation order."""
         return sorted(asyncio.all_tasks(self), key=hash)
 
+    def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> asyncio.Handle:
+        if self._closed or self._debug:  # Only then does asyncio's slower method have anything to check.
+            return super().call_soon(callback, *args, context=context)
+        handle = asyncio.Handle(callback, args, self, context)
+        self._ready.append(handle)
+        return handle
+
     def call_at(
         self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> asyncio.TimerHandle:
@@ -246,8 +278,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         timer = TracedTimer(when, callback, args, self, context)
         caller = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
         timer.trace(caller, self._virtual.now, _current_trace(self))
-        heappush(vars(self)["_scheduled"], timer)
-        setattr(timer, "_scheduled", True)  # noqa: B010 - the type stubs omit this attribute
+        self.timers.add(timer, when)
         return timer
 
     def create_future(self) -> asyncio.Future[Any]:
@@ -297,7 +328,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         raise breach
 
     def _check_open(self) -> None:
-        if self.is_closed():
+        if self._closed:
             raise RuntimeError("Event loop is closed")
 
     def _gave_up(self, kind: type[SimulationFailed], why: str) -> SimulationFailed:
@@ -317,6 +348,10 @@ def tasks_of(process: Process) -> list[asyncio.Task[Any]]:
 
 def _current_trace(loop: VirtualTimeLoop) -> TaskTrace:
     return getattr(asyncio.current_task(loop), "trace", loop._callback_trace)  # pyright: ignore[reportPrivateUsage]
+
+
+def _is_sample(timer: Any) -> bool:
+    return isinstance(getattr(timer._callback, "__self__", None), RunningHandlers)
 
 
 def _number(fileobj: Any) -> int:

@@ -7,11 +7,13 @@ import gc
 import random
 import threading
 import time
+import weakref
 
 import pytest
 import structlog
 
 from agentbus.testing import NotSimulated, Simulation
+from tests.virtual_loop import VirtualLoop
 
 
 def test_time_is_exact() -> None:
@@ -230,3 +232,55 @@ def test_garbage_is_collected_at_the_same_points(monkeypatch: pytest.MonkeyPatch
         del kept
     assert seen[0] == seen[1]
     assert any(0 < when < 39 for when in seen[0])
+
+
+async def fire_timers(cancelled_share: float) -> list[tuple[float, int]]:
+    """Set many timers with equal due times, cancel some of them, and return the order in which the others fire."""
+    loop = asyncio.get_running_loop()
+    rng = random.Random(1)
+    fired: list[tuple[float, int]] = []
+
+    def fire(number: int) -> None:
+        fired.append((loop.time(), number))
+
+    for number in range(2000):
+        timer = loop.call_later(rng.randrange(30), fire, number)
+        if rng.random() < cancelled_share:
+            timer.cancel()
+        if number % 100 == 0:
+            await asyncio.sleep(1.0)
+    await asyncio.sleep(30.0)
+    return fired
+
+
+@pytest.mark.parametrize("cancelled_share", [0.0, 0.4, 0.9])
+def test_timers_fire_in_the_same_order_as_in_asyncio(cancelled_share: float) -> None:
+    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+        expected = runner.run(fire_timers(cancelled_share))
+    assert Simulation().run(lambda _: fire_timers(cancelled_share)) == expected
+
+
+def test_cancelled_timers_are_freed_before_they_are_due() -> None:
+    async def cancels(sim: Simulation) -> None:
+        loop = asyncio.get_running_loop()
+        loop.call_later(10.0, int)  # This timer keeps the cancelled timers away from the top of the heap.
+        timers = weakref.WeakSet[asyncio.TimerHandle]()
+        for number in range(1000):
+            timer = loop.call_later(100.0 + number, int)
+            timers.add(timer)
+            timer.cancel()
+            await asyncio.sleep(0)
+        assert len(timers) <= 100
+
+    Simulation().run(cancels)
+
+
+def test_closed_loop_refuses_callbacks() -> None:
+    async def running_loop(sim: Simulation) -> asyncio.AbstractEventLoop:
+        return asyncio.get_running_loop()
+
+    loop = Simulation().run(running_loop)
+    with pytest.raises(RuntimeError, match="closed"):
+        loop.call_soon(int)
+    with pytest.raises(RuntimeError, match="closed"):
+        loop.call_later(1.0, int)

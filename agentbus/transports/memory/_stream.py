@@ -104,6 +104,12 @@ class MemoryStream:
         """The sequence number of the oldest message, or of the next message if the stream is empty."""
         return next(iter(self._entries), self.last_sequence + 1)
 
+    @property
+    def last_s(self) -> float:
+        """The Unix time of the message with the last sequence number, or 0 if that message was dropped."""
+        last = self._entries.get(self.last_sequence)
+        return last.stored_s if last else 0.0
+
     def change(self, spec: StreamSpec, now: float) -> None:
         """Apply new subjects and limits, and drop the messages that exceed the limits."""
         # As on NATS, a stream keeps the subjects and the batches that another node has added.
@@ -217,17 +223,19 @@ class MemoryStream:
         """Forget the ids of all messages, so that their duplicates are stored."""
         self._ids.clear()
 
-    def state(self) -> StreamState:
-        last = self._entries.get(self.last_sequence)
+    def state(self, *, consumers: int, time_s: float) -> StreamState:
+        first = self.first_sequence
         return StreamState(
             messages=len(self._entries),
             size=self._bytes,
-            first=self.first_sequence,
+            first=first,
             last=self.last_sequence,
             limits=self.spec.limits,
             lent=self.spec.lent,
-            first_s=self._entries[self.first_sequence].stored_s if self._entries else 0.0,
-            last_s=last.stored_s if last else 0.0,
+            first_s=self._entries[first].stored_s if self._entries else 0.0,
+            last_s=self.last_s,
+            consumers=consumers,
+            time_s=time_s,
         )
 
     def age(self, seconds: float, is_renewed: Callable[[StreamEntry], bool]) -> None:
