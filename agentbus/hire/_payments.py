@@ -11,7 +11,7 @@ from typing import Protocol, runtime_checkable
 from .._lowlevel import Speaker
 from .._support._subjects import check_name, node_of
 from ..agents._handler_context import Context
-from ..errors import ConfigurationError, EscrowRefused
+from ..errors import AgentBusError, ConfigurationError, EscrowRefused
 from ..market._model import Reason
 from ..market.escrow import Collect, EscrowClient, Transfer
 from ._model import Listing, Payee, Payment, TabTerms
@@ -222,6 +222,11 @@ async def collect(ctx: Context, tab: TabTerms, total: int, proof: bytes, *, rele
     if held is not None and held.balance and (release or total > held.paid):
         command = Collect(hold=held.id, total=total, proof=proof, release=release)
         await escrow.do(transaction_id(tab, f"collect.{total}.{release}"), command)
+
+
+def may_collect_later(error: AgentBusError) -> bool:
+    """Return whether a hold that could not be collected is worth another attempt."""
+    return error.retryable or (isinstance(error, EscrowRefused) and error.reason == Reason.FULL)
 
 
 def method_name(payments: Payments | None) -> str:

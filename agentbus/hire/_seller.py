@@ -6,7 +6,8 @@ calls it has left and what arrived in them. The seller then drops the difference
 Invariant: a part is charged only if the buyer's debt, over all its tabs, then stays within the behavior's credit.
 
 On an escrow ledger, the updates also confirm totals. The seller collects such a total from the tab's hold only if the
-buyer does not pay, because each transaction takes room in the ledger.
+buyer does not pay, because each transaction takes room in the ledger. `StoredTabs` keeps the totals for the case
+that the seller is killed too.
 
 With `ChannelPayments`, a debt can be paid only while its tab is open. A seller that stops therefore first asks its
 buyers to pay, and leaves the tabs that are still unpaid to its next start.
@@ -30,8 +31,9 @@ from ..agents._handler_context import Context
 from ..errors import AgentBusError, Busy, UnknownTab, error_text
 from ._codec import OpenTab, PaymentDue, TabOpened, TabUpdate
 from ._model import Payee, Payment, TabTerms, Tariff
-from ._payments import ChannelPayments, EscrowPayments, Payments, collect
+from ._payments import ChannelPayments, EscrowPayments, Payments, collect, may_collect_later
 from ._refusals import refused
+from ._stored_tabs import RecordState, StoredTabs
 
 # pyright: reportPrivateUsage=false
 
@@ -91,6 +93,7 @@ class SellerTab:
         running: The number of calls whose handler is running.
         recorded: Whether `ChannelPayments` has stored the tab.
         uncollected: Whether the tab is closed, but its hold must still be collected and released.
+        stored: The state of the record from which another process can collect the hold.
         lock: Orders the calls of `Payments`.
     """
 
@@ -107,6 +110,7 @@ class SellerTab:
     closed: bool = False
     recorded: bool = False
     uncollected: bool = False
+    stored: RecordState = field(default_factory=RecordState)
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def reduce(self, amount: int) -> None:
@@ -135,6 +139,7 @@ class Seller:
         self._payments = payments
         self.channel = payments if isinstance(payments, ChannelPayments) else None
         self._debtors: dict[str, Debtor] = {}
+        self._stored = StoredTabs(ctx) if isinstance(payments, EscrowPayments) else None
 
     async def open(self, buyer: str, asked: OpenTab, tariff: Tariff) -> TabOpened:
         """Return a tab of this process that the buyer already has, or else a new tab."""
@@ -269,6 +274,7 @@ class Seller:
             await self._close(tab)
             await self._collect(tab)
             self._lapse(tab.debtor)
+        await self._save(tab)
 
     async def confirm(self, buyer: str, update: TabUpdate) -> bool:
         """Return when the update's total is stored. The result is whether the tab accepts no more calls."""
@@ -329,12 +335,20 @@ class Seller:
             await collect(self._ctx, tab.terms, update.confirmed, update.confirmation, release=release)
         except AgentBusError as error:
             self._ctx.log.error("could not collect a tab's hold", buyer=tab.terms.buyer, error=error_text(error))
-            if error.retryable:
+            if may_collect_later(error):
                 return
         if release:
             tab.uncollected = False
             if tab.debt:
                 await self._verify(tab)
+            await self._save(tab)
+
+    async def _save(self, tab: SellerTab) -> None:
+        """Keep the tab's confirmed total in storage until its hold is released."""
+        if self._stored is not None:
+            is_released = tab.closed and not tab.uncollected
+            tab.stored.wanted = tab.update if tab.update.confirmed and not is_released else None
+            await self._stored.save(tab.terms, tab.stored)
 
     async def _close(self, tab: SellerTab) -> None:
         async with tab.lock:
@@ -385,6 +399,7 @@ class Seller:
             self._lapse(debtor)
             if not debtor.tabs:
                 del self._debtors[debtor.name]
+        await asyncio.gather(*(self._save(tab) for debtor in self._debtors.values() for tab in debtor.tabs.values()))
 
     async def _collect_closed(self) -> None:
         tabs = [tab for debtor in self._debtors.values() for tab in debtor.tabs.values() if tab.uncollected]
@@ -393,6 +408,8 @@ class Seller:
     async def recover(self) -> None:
         if (recover := getattr(self._payments, "recover", None)) is not None:
             await recover(self._ctx)
+        if self._stored is not None:
+            await self._stored.collect_abandoned()
 
     async def remind(self) -> None:
         """Ask the buyers to pay for the tabs that an earlier process has left."""

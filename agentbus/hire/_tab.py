@@ -78,7 +78,8 @@ async def hire(
     On an escrow ledger, a hold backs the tab before the seller works. The buyer extends the hold in slices of at most
     an eighth of its balance, and the end of the block releases the rest. A call or a part that the account cannot cover
     raises `EscrowRefused`, and the tab works again after a deposit. If the buyer is killed, the seller collects more
-    than 99 % of the bill from the hold, and releases the rest, within about ten minutes.
+    than 99 % of the bill from the hold, and releases the rest, within about ten minutes. If the seller is killed too,
+    its next process does so.
 
     A buyer pays for each part, whatever its quality. A call that still runs at the end of the block ends with `Closed`,
     and the seller stops its work.

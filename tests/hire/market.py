@@ -60,10 +60,10 @@ async def fund(bank, node, amount=10**9):
         await EscrowClient(bank).transfer(f"{node.name}-in", "bank", node.name, amount)
 
 
-async def market(sim, seller=None, funds=10**9):
+async def market(sim, seller=None, funds=10**9, config=None):
     """Starts a ledger, a seller and a buyer, and returns the bank's and the buyer's nodes."""
     sim.link(delay_s=(0.0001, 0.001))
-    bank = await sim.node("bank", agents={"ledger": EscrowLedger(issuer="bank")})
+    bank = await sim.node("bank", agents={"ledger": EscrowLedger(issuer="bank", config=config)})
     await sim.node("store", agents={"shop": seller or shop()})
     buyer = await sim.node("buyer")
     await fund(bank, buyer, funds)

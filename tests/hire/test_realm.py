@@ -8,6 +8,8 @@ from agentbus import Node
 from agentbus.hire import compute, hire, listings
 from agentbus.market import EscrowClient, EscrowLedger, audit
 from agentbus.security import Identity
+from agentbus.storage import Bucket
+from harness.waiting import poll_until
 from tests.cli.commands import agentbus
 from tests.security.realm.conftest import worlds  # noqa: F401
 
@@ -39,6 +41,8 @@ async def test_services_are_hired_in_a_realm_with_identities(worlds, tmp_path, m
                 assert await read(tab, Words(count=300)) == 300
                 assert await read(tab, Words(count=300), most=1) == 1
                 assert await read(tab, Words(count=2, size=400)) == 2
+                bucket = await Bucket.open(node, "checkpoints")
+                await poll_until(lambda: bucket.keys("shop.tabs.*"))
             job = await compute(node, await node.content.put(ECHO), [b"a", b"b"], limit=100, id="job", folder=tmp_path)
             assert (job.results, job.paid) == ([b"a", b"b"], 40)
 

@@ -122,6 +122,18 @@ class TabConfirmed(_message.Message):
     ended: bool
     def __init__(self, ended: bool = ...) -> None: ...
 
+class StoredTab(_message.Message):
+    __slots__ = ("ledger", "total", "proof", "stored_s")
+    LEDGER_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_FIELD_NUMBER: _ClassVar[int]
+    PROOF_FIELD_NUMBER: _ClassVar[int]
+    STORED_S_FIELD_NUMBER: _ClassVar[int]
+    ledger: str
+    total: int
+    proof: bytes
+    stored_s: float
+    def __init__(self, ledger: _Optional[str] = ..., total: _Optional[int] = ..., proof: _Optional[bytes] = ..., stored_s: _Optional[float] = ...) -> None: ...
+
 class PaymentDue(_message.Message):
     __slots__ = ("urgent",)
     URGENT_FIELD_NUMBER: _ClassVar[int]
