@@ -40,5 +40,5 @@ APPLICATION_REQUESTS = frozenset(
 def is_application_work(method: Callable[..., Any], message_type: type[Message]) -> bool:
     """Return False for a behavior that only does the work of agentbus itself."""
     name = full_name(message_type)
-    is_own = getattr(method, "__module__", "").startswith("agentbus.") and name.startswith(WIRE_PACKAGE)
+    is_own = str(getattr(method, "__module__", "")).startswith("agentbus.") and name.startswith(WIRE_PACKAGE)
     return not is_own or name.removeprefix(WIRE_PACKAGE) in APPLICATION_REQUESTS

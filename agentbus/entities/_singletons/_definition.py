@@ -62,7 +62,7 @@ def _is_transaction(cls: type[Agent], spec: OnSpec | RpcSpec) -> bool:
     if spec.name.startswith(TURNS_OF) or (isinstance(spec, RpcSpec) and spec.parts):
         return False
     method = inspect.getattr_static(cls, spec.name).__get__(object(), cls)
-    return not getattr(method, "__module__", "").startswith("agentbus.")
+    return not str(getattr(method, "__module__", "")).startswith("agentbus.")
 
 
 def _problem(cls: type[Agent], spec: OnSpec | RpcSpec) -> str:

@@ -246,7 +246,8 @@ class SingletonLease:
 def _has_own_start_hooks(agent: Agent) -> bool:
     definition = definition_of(agent)
     hooks = [*definition.behaviors.start, *(each for each in definition.behaviors.lifespans if not each.beside)]
-    return any(not getattr(getattr(definition, each.name), "__module__", "").startswith("agentbus.") for each in hooks)
+    modules = [getattr(getattr(definition, each.name), "__module__", "") for each in hooks]
+    return any(not str(module).startswith("agentbus.") for module in modules)
 
 
 async def _check_site(bucket: Bucket, name: str, site: str) -> None:
