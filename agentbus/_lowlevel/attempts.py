@@ -25,6 +25,7 @@ __all__ = [
     "run_recorded",
     "live_attempt",
     "running_attempt",
+    "uncommitted_changes",
 ]
 
 
@@ -36,3 +37,8 @@ def live_attempt(ctx: Context) -> RecordedAttempt:
 def began_before_migration(ctx: Context) -> bool:
     """Return whether an earlier format has stored the context's work, whose ids must stay as they were."""
     return ctx._began_before_migration()
+
+
+def uncommitted_changes(ctx: Context) -> object:
+    """Return a value that changes with the handler's transaction, or None if there is no transaction."""
+    return ctx._uncommitted_changes()

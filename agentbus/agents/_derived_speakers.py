@@ -76,5 +76,8 @@ class TaggedSpeaker(Speaker):
     def _caller_scope(self) -> CallerScope:
         return self._speaker._caller_scope()
 
+    def _began_before_migration(self) -> bool:
+        return self._speaker._began_before_migration()
+
     def _remaining_s(self) -> float | None:
         return self._speaker._remaining_s() if self._is_tagged else None

@@ -6,16 +6,17 @@ from contextlib import AsyncExitStack
 from itertools import count
 
 import pytest
-from google.protobuf.wrappers_pb2 import BytesValue, StringValue
+from google.protobuf.wrappers_pb2 import BoolValue, BytesValue, Int64Value, StringValue
 
 from agentbus import Agent, Node, on, on_start, rpc
-from agentbus._lowlevel import caller_scope
+from agentbus._lowlevel import caller_scope, with_request_id
 from agentbus._lowlevel.frames import UserSpeaker
 from agentbus.conversations import Ask, Part
+from agentbus.entities import Entity
 from agentbus.hire._compute import _journal_path
 from agentbus.messaging._encoding._caller_scope import ANY_CLIENT
 from agentbus.messaging._encoding._frames import STABLE_ID
-from agentbus.messaging._encoding._idempotency import chosen_id
+from agentbus.messaging._encoding._idempotency import chosen_id, derived_id
 from agentbus.middleware import dedupe
 from agentbus.storage.turns import TurnNotFound
 from agentbus.testing import Cluster, Simulation
@@ -200,29 +201,79 @@ async def test_turn_of_an_earlier_release_keeps_its_client_with_identities():
 
 async def check_events(office, size=1):
     anna, bert, kiosk = [await office.context("web", user) for user in (ANNA, BERT, NO_USER)]
-    steps = [(anna, b"x"), (anna, b"x"), (bert, b"x"), (bert, b"y"), (bert, b"y"), (kiosk, b"z"), (kiosk, b"z")]
+    steps = [(anna, b"x"), (anna, b"x"), (bert, b"x"), (bert, b"x"), (kiosk, b"z"), (kiosk, b"z")]
     stored = [await is_stored(ctx, content * size) for ctx, content in steps]
-    assert stored == [True, False, False, True, False, True, False]
-    assert [await is_stored(office.node, b"own") for _ in range(2)] == [True, False]
-    assert not await is_stored(await office.context("web", ANNA), b"z" * size)
+    assert stored == [True, False, True, False, True, False]
+    assert [await is_stored(office.node, b"x" * size) for _ in range(2)] == [True, False]
+    assert not await is_stored(await office.context("web", ANNA), b"x" * size)
     return anna, bert
 
 
 @simulated
-async def test_event_is_a_duplicate_if_its_content_or_its_caller_is_the_same(office):
+async def test_event_is_a_duplicate_only_if_its_caller_is_the_same(office):
     for ctx in await check_events(office):
         assert not await is_stored(ctx, b"with a later time")
     assert not await is_stored(office.node, b"x")
     await asyncio.sleep(1)
-    assert office.press.events == [b"x", b"y", b"z", b"own"]
+    assert office.press.events == [b"x", b"x", b"z", b"x"]
+    assert len(set(office.press.ids)) == 4
 
 
 @simulated
-async def test_equal_events_of_later_callers_are_stored_once(office):
-    first, *later = [await office.context(client) for client in "abcde"]
-    await is_stored(first, b"x")
-    assert [await is_stored(ctx, b"y") for ctx in (*later, office.node)] == [True, False, False, False, False]
-    assert sorted(await asyncio.gather(*(is_stored(ctx, b"") for ctx in later[1:]))) == [False, False, True]
+async def test_equal_events_of_simultaneous_clients_are_stored_once_for_each(office):
+    clients = [await office.context(client) for client in "abc"]
+    stored = await asyncio.gather(*(is_stored(ctx, b"x") for ctx in clients * 2))
+    assert [stored[number] + stored[number + 3] for number in range(3)] == [1, 1, 1]
+
+
+class Till(Entity):
+    """Counts the events that it receives, and publishes one event for each request."""
+
+    state = Int64Value
+
+    @on(BytesValue, key=lambda _: "till")
+    async def count(self, event, ctx):
+        ctx.state.value += 1
+
+    @rpc(BoolValue, Int64Value, key=lambda _: "till")
+    async def ring(self, publishes, ctx):
+        if publishes.value:
+            await ctx.publish(BytesValue(value=b"x"), durable=True, id="7")
+        return ctx.state
+
+
+@pytest.mark.parametrize("from_entity", [False, True])
+def test_entity_counts_the_equal_event_of_each_caller_once(from_entity):
+    async def scenario(office):
+        await office.start_node("shop", [Till()])
+        callers = [await office.context("web", user) for user in (ANNA, BERT, NO_USER)]
+        for _ in range(2):
+            for ctx in callers:
+                await (ctx.request(BoolValue(value=True), Int64Value) if from_entity else is_stored(ctx, b"x"))
+            await asyncio.sleep(130)  # The broker forgets the ids.
+        assert (await office.node.request(BoolValue(), Int64Value)).value == 3
+        assert office.press.events == [b"x"] * 3
+
+    simulated(scenario)()
+
+
+class OldWork(UserSpeaker):
+    def _cause(self):
+        hops, cause = super()._cause()
+        return hops, cause._replace(is_old_work=True)
+
+
+@simulated
+async def test_work_from_before_the_migration_keeps_its_event_ids(office):
+    anna, bert = [await office.context("web", user, OldWork) for user in (ANNA, BERT)]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("agentbus.agents._context_ids.migration_time_s", lambda _: 1.0)
+        steps = [(anna, b"x"), (with_request_id(anna, "1"), b"x"), (bert, b"y"), (bert, b"y"), (office.node, b"z")]
+        assert [await is_stored(*step) for step in steps] == [True, False, True, False, True]
+    await asyncio.sleep(1)
+    shared_id = chosen_id("7", office.node.subjects.durable("google.protobuf.BytesValue", ""))
+    digest = derived_id(shared_id, BytesValue(value=b"x").SerializeToString())
+    assert office.press.ids[0].startswith(f"front:{STABLE_ID.unpack(digest)[0]}:")
 
 
 @simulated
@@ -242,7 +293,7 @@ async def test_event_ids_hold_at_and_beyond_the_end_of_the_duplicate_window(offi
     await is_stored(bert, b"y")
     await asyncio.sleep(20)
     assert not await is_stored(bert, b"y")
-    for content in (b"x", b"z"):
+    for content in (b"y", b"z"):
         await asyncio.sleep(130)
         assert await is_stored(bert, content)
     await asyncio.sleep(1)

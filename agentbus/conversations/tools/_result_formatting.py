@@ -51,6 +51,12 @@ class UnknownOutcomeText(FailureText):
     __slots__ = ()
 
 
+class StillRunningText(UnknownOutcomeText):
+    """The timeout of a blocking tool, whose thread cannot be cancelled."""
+
+    __slots__ = ()
+
+
 class InconclusiveText(FailureText):
     """A failure, such as the HTTP status 409, that does not reveal the outcome of an earlier attempt."""
 

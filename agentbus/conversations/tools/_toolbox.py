@@ -44,6 +44,10 @@ class Toolbox:
             return tool.marked.hints
         return tool.hints if isinstance(tool, AgentTool) else {}
 
+    def is_remote(self, name: str) -> bool:
+        """Return whether a tool runs in another handler, which its caller reaches with a request."""
+        return isinstance(self._tools.get(name), AgentTool)
+
     async def call(self, call: Call, ctx: Context) -> str:
         """Run a tool call, and return its result or an error message as text for the model."""
         return str(await self._result(call, ctx))

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from ...agents._attempts import innermost
 from ...agents._handler_context import Context
-from ...messaging._encoding._idempotency import chosen_id, scoped_event_id
+from ...messaging._encoding._idempotency import scoped_event_id
 from ...messaging._encoding._serialization import Cause, full_name, serialize
 from .._context import EntityContext
 
@@ -41,7 +41,7 @@ class SingletonContext(EntityContext[Any]):
         if (name := options.get("id")) is None:
             stable_id = ids.fork().event_id(self._step_path(), subject, payload)
         else:
-            stable_id = scoped_event_id(chosen_id(name, subject), payload, self._caller_scope())
+            stable_id = scoped_event_id(self._chosen_event_id(name, subject), payload, self._caller_scope())
         if not await was_published(subject, stable_id):
             await Context.publish(self, message, **options)
         elif name is None:

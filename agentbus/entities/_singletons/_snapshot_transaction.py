@@ -72,6 +72,12 @@ class SnapshotTransaction(Transaction):
         has_new_state = self.result is not None and self.result != self.owner.live.saved
         return has_new_state or self.is_saved or bool(self.events or self.live)
 
+    def _unfinished_state(self) -> object:
+        try:
+            return self.owner.live.snapshot()
+        except Exception:  # The state of a running handler may not be serializable, and then counts as changed.
+            return object()
+
     def continue_after_save(self) -> None:
         """Clear the committed effects, so that the rest of the handler does not commit them again."""
         self.events = []
