@@ -4,8 +4,16 @@ import subprocess
 import sys
 
 PROGRAM = """
-import asyncio, sys
-from agentbus import Agent, Context, Message, Node, rpc, run
+import asyncio, collections, sys
+
+executed = collections.Counter()
+
+def count_modules(event, arguments):
+    if event == "exec" and getattr(arguments[0], "co_name", "") == "<module>":
+        executed[arguments[0].co_filename] += 1
+
+sys.addaudithook(count_modules)
+from agentbus import Agent, Context, Message, Node, rpc
 
 class Hello(Message, package="hello"):
     name: str
@@ -21,6 +29,12 @@ async def main():
 
 assert "agentbus.transports.memory" not in sys.modules
 asyncio.run(main())
+assert "structlog" not in sys.modules, "Only `run` needs structlog, which also loads rich."
+from agentbus import run
+
+# A dataclass evaluates its annotations. It ignores the error if that starts a circular import, which is then repeated.
+repeated = [file for file, count in executed.items() if count > 1 and file.endswith(".py")]
+assert not repeated, repeated
 print(*sys.modules)
 """
 UNUSED = {

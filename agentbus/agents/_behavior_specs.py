@@ -113,7 +113,8 @@ class Spec:
     mailbox: int = MAILBOX
     mailbox_bytes: int = MAILBOX_BYTES
     overflow: Overflow = "reject"
-    middleware: tuple[upward.Middleware, ...] = ()
+    # `dataclass` would evaluate an unquoted name of `upward`, and so start a circular import for each subclass.
+    middleware: "tuple[upward.Middleware, ...]" = ()  # noqa: UP037
     rate: Rate | None = None
     unsigned: Unsigned = "refuse"
     stuck_after_s: float | None = None
@@ -222,7 +223,7 @@ class PolicySpec(RpcSpec):
     """
 
     weight: float | Callable[[Any], float]
-    strategy: upward.Strategy
+    strategy: "upward.Strategy"  # noqa: UP037 - see `Spec.middleware`
     shares: bool | None = None
     cost: str = ""
 

@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
-from typing import Any, Protocol
-
-from structlog.typing import FilteringBoundLogger
+from typing import TYPE_CHECKING, Any, Protocol
 
 from .._concurrency._tasks import OwnedTasks, cancel_and_wait
 from .._lowlevel import current_instance
@@ -15,6 +13,9 @@ from ..agents._agent import Agent
 from ..peers import PeerId
 from ._config import DetectionConfig
 from .verdicts._model import Case, Finding, Reproduce
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
 
 class FindingLike(Protocol):

@@ -20,9 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Protocol
-
-from structlog.typing import FilteringBoundLogger
+from typing import TYPE_CHECKING, Protocol
 
 from .._lowlevel.storage import REFUSALS, unguessable_id
 from .._support._validation import check_bytes
@@ -31,6 +29,9 @@ from ..peers import PeerId
 from ._job_streams import Journal
 from ._model import Claim, Finding, Segment, ShardConfig, digest_of
 from ._result_log import ShardLog
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
 
 class Work[S](Protocol):

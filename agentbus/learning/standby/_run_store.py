@@ -11,8 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-
-from structlog.typing import FilteringBoundLogger
+from typing import TYPE_CHECKING
 
 from ..._concurrency._retry import OutageLog, retry
 from ..._lowlevel.storage import REFUSALS, OutcomeUnknown, backend_of, pending_write
@@ -20,6 +19,9 @@ from ...errors import Conflict, NotConnected, StorageFailed
 from ...storage._store_interface import Put, Store
 from ._codec import decode, encode
 from ._model import Record
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
 SLOTS = 2
 RETRY_S = 0.25

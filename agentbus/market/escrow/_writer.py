@@ -10,8 +10,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import count
-
-from structlog.typing import FilteringBoundLogger
+from typing import TYPE_CHECKING
 
 from ..._concurrency._retry import OutageLog, retry
 from ..._lowlevel.storage import OutcomeUnknown, backend_of, pending_write
@@ -37,6 +36,9 @@ from ._machine import (
     Unanswered,
 )
 from ._model import ROOM, Command, EscrowConfig, Receipt, Record
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
 
 def bucket_name(ledger: str) -> str:

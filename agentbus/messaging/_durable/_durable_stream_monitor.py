@@ -10,8 +10,6 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, cast
 
-from structlog.typing import FilteringBoundLogger
-
 from ..._concurrency._tasks import cancel, restarting, spawn, wait_for_event
 from ...errors import AgentBusError, StorageFull
 from ...transports._interface import Inspecting, StreamState, makes_streams
@@ -28,6 +26,8 @@ from ._stream_growth import FULL_BYTES, GROW_AT_BYTES, StreamGrowth, is_overrun,
 from ._trimming._copies import layout_of
 
 if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
+
     from ._trimming._trimmer import Trimmer
 
 LOOK_S, CROWDED_S = 10.0, 1.0

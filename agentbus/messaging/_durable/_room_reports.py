@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import cast
-
-from structlog.typing import FilteringBoundLogger
+from typing import TYPE_CHECKING, cast
 
 from ...errors import AgentBusError, Unauthorized
 from ...transports._interface import Inspecting, Transport
@@ -13,6 +11,9 @@ from .._bus import Bus
 from ._durable_streams import DurableStreams
 from ._realm_event_history import HistoryWriter
 from ._retention import NEARLY_FULL, Holder, Reader, how_to_enlarge
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
 CALM = 0.7
 """The warning of a nearly full stream can repeat after its usage has fallen below this fraction."""

@@ -16,8 +16,7 @@ import asyncio
 import contextvars
 from collections.abc import Awaitable, Callable
 from functools import partial
-
-from structlog.typing import FilteringBoundLogger
+from typing import TYPE_CHECKING
 
 from ..._concurrency._tasks import cancel, restarting, spawn, wait_for_event
 from ...errors import AgentBusError
@@ -29,6 +28,9 @@ from ._durable_streams import DurableStreams
 from ._skipped_copies import CHECK_S as SKIPPED_S
 from ._skipped_copies import SkippedCopies
 from ._trimming._copies import layout_of
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
 PROBE_S = 60.0
 """Seconds between two probes."""

@@ -22,9 +22,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from math import isfinite
-from typing import Any, NamedTuple
-
-from structlog.typing import FilteringBoundLogger
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...errors import AgentBusError
 from ...transports._domains import DomainTransport, StreamLayout
@@ -34,6 +32,9 @@ from .._sites._site_streams import content_outbox_name
 from ._durable_streams import content_spec, log_spec
 from ._trimming._copies import cutoff_prefix, layout_of
 from ._trimming._removal import last_before
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
 CHECK_S = 3.0
 RESTART_S, RESTART_CHECK_S = 120.0, 0.2

@@ -13,8 +13,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 from math import inf
-
-from structlog.typing import FilteringBoundLogger
+from typing import TYPE_CHECKING
 
 from ..._support._storage_defaults import is_default
 from ..._support._subjects import Subjects
@@ -28,6 +27,9 @@ from .._ports._room_gate import ceiling
 from .._sites._site_placement import Placement, outbox_name
 from .._sites._site_streams import content_outbox_name
 from ._durable_streams import content_spec, log_spec
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
 GROW_AT_BYTES = 32 << 20
 FULL_BYTES = 2 << 30

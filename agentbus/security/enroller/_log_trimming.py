@@ -9,9 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
-from typing import Any, cast
-
-from structlog.typing import FilteringBoundLogger
+from typing import TYPE_CHECKING, Any, cast
 
 from ..._concurrency._tasks import OwnedTasks, cancel
 from ..._support._storage_defaults import STORAGE_S
@@ -31,6 +29,9 @@ from ...transports._stream_specs import WriteRefused
 from ...transports.nats._domain_access import DomainAccess, jetstream_of
 from ..realm._site_permissions import trimming_route
 from ..realm._state_file import RealmState
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
 
 TRIM_S = 1.0
 """Seconds between two checks of a place. Publishers wait while a stream is full."""
