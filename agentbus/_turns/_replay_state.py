@@ -76,7 +76,8 @@ class ReplayState:
         self.retry: TurnRetried | None = None
         self.last_retry: TurnRetried | None = None
         self._positions = count()
-        self._left: deque[int | None] = deque()  # hashes of the stored chunks not yet replayed; None if unknown
+        self._left: deque[bytes | None] = deque()  # the stored chunks not yet replayed; None if the content may differ
+        self._has_reached_stream = False  # whether this run has reached a step that is in `_begun`
         self._begun: dict[StepId, int] = {}  # the number of chunks before each step
         self._done: dict[StepId, bytes] = {}
         self._reached: dict[str, set[int]] = {}  # the numbers that this run has given to calls, by name
@@ -92,15 +93,16 @@ class ReplayState:
             case TurnRetried():
                 self.retry = entry
             case ChunksAbandoned():
-                self._keep_hashes(max(0, len(self._left) - entry.count), length=0)
+                self._keep_chunks(max(0, len(self._left) - entry.count), length=0)
             case PartEntry():
-                self._left.append(hash(entry.payload))
+                self._left.append(entry.payload)
             case StepStarted():
                 before = self._begun.setdefault(entry.step, len(self._left))
-                self._keep_hashes(before, length=before)
+                self._keep_chunks(before, length=before)
             case StepFinished():
-                if entry.step in self._begun:  # The stored pieces may lack details, such as the id of an approval.
-                    self._keep_hashes(self._begun[entry.step], length=len(self._left))
+                # The stored pieces of agentbus's own steps may lack details, such as the id of an approval.
+                if entry.step in self._begun and entry.step not in self.called_at:
+                    self._keep_chunks(self._begun[entry.step], length=len(self._left))
                 self.has_progressed |= entry.step not in self._done
                 self.finish(entry)
             case StepCalled():
@@ -163,8 +165,8 @@ class ReplayState:
         self._done[entry.step] = entry.outcome
         self.ended_at[entry.step] = next(self._positions)
 
-    def _keep_hashes(self, kept: int, *, length: int) -> None:
-        """Keep the hashes of the first `kept` chunks, and add unknown chunks until there are `length` chunks."""
+    def _keep_chunks(self, kept: int, *, length: int) -> None:
+        """Keep the first `kept` chunks, and add unknown chunks until there are `length` chunks."""
         while len(self._left) > kept:
             self._left.pop()
         self._left.extend([None] * (length - len(self._left)))
@@ -178,9 +180,17 @@ class ReplayState:
         """Return how many steps the handler has reached whose names start with `path`."""
         return sum(len(numbers) for name, numbers in self._reached.items() if name.startswith(path))
 
-    def differs(self, payload: bytes) -> bool:
-        """Return whether the journal has a different chunk at the position of the handler's next chunk."""
-        return bool(self._left) and self._left[0] not in (None, hash(payload))
+    def differs(self, payload: bytes, is_equivalent: Callable[[bytes], bool] = lambda _: False) -> bool:
+        """Return whether the journal has a different chunk at the position of the handler's next chunk.
+
+        Args:
+            is_equivalent: Whether a stored chunk counts as equal, although its bytes differ.
+        """
+        if not self._left:
+            return False
+        if (stored := self._left[0]) is None:  # Only a streaming step can have yielded it.
+            return not self._has_reached_stream
+        return stored != payload and not is_equivalent(stored)
 
     def speak(self) -> bool:
         """Count a chunk that the handler yields, and return whether it is new."""
@@ -217,6 +227,7 @@ class ReplayState:
     def reach(self, step: StepId) -> None:
         """Give a step to a call of this run."""
         self._reached.setdefault(step.name, set()).add(step.number)
+        self._has_reached_stream |= step in self._begun
 
     def has_reached(self, step: StepId) -> bool:
         return step.number in self._reached.get(step.name, ())

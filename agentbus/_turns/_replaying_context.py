@@ -112,7 +112,7 @@ def sub_turn(ctx: Context, name: str) -> Generator[str]:
 class TurnContext(JournaledContext):
     """The context of a durable turn. Its sender is the original requester, and its message id is the turn's id."""
 
-    __slots__ = ("_asked", "_replay", "_sleeps", "messages", "middleware_call", "signals", "steps")
+    __slots__ = ("_asked", "_replay", "_sleeps", "compares_chunks", "messages", "middleware_call", "signals", "steps")
 
     def __init__(
         self, ctx: Context, asked: TurnAsked, journal: TurnJournal, course: ReplayState, waits: TurnWaits
@@ -127,6 +127,7 @@ class TurnContext(JournaledContext):
         self.facts = TurnFacts(ctx, asked, journal, course, waits)
         self.steps = StepRunner(self.facts, self._keys)
         self.messages = DirectMessages(self.steps)
+        self.compares_chunks = True  # Whether a chunk that differs from the stored chunk stops the turn.
         self.middleware_call: MiddlewareCall | None = None
         self.signals: upward.TurnSignals | None = None  # Set if the method has signals, and the turn has an id.
         self._sleeps = TurnSleeps(self.steps)

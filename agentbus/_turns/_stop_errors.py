@@ -66,6 +66,14 @@ def uncancelled_step(recorded: StepCalled) -> Exception:
     )
 
 
+def differing_chunk() -> Exception:
+    return cannot_repeat(
+        "the replay yields a chunk that differs from the stored chunk, so a reader could miss a chunk or get one "
+        "twice. Compute random values and formatted times in a step, and keep the chunks of unfinished turns "
+        "unchanged. A retry of the turn keeps the finished steps, and sends the reply from its start."
+    )
+
+
 def _error(template: str, *calls: StepCalled) -> Exception:
     error = cannot_repeat(template.format(*map(label_of, calls)))
     texts = (each.arguments.text if each.arguments else "" for each in calls)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from functools import partial
 
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
 from .. import _upward as upward
 from .._model_and_tool_metrics import MeteredTurn, metered_turn, turn_outcomes
@@ -15,7 +15,9 @@ from ..agents._behavior_specs import TURNS_OF, RpcSpec
 from ..agents._handler_context import Context, bus_of, host_of
 from ..agents._instance_behaviors import definition_of
 from ..agents._ranks import rank_of
+from ..agents._repetition._comparison import differs_only_in_time
 from ..agents._repetition._decisions import DECISION, Decision
+from ..agents._repetition._model import Period
 from ..agents._repetition._running import RUNNING
 from ..agents._repetition._stop_errors import given_up
 from ..declared._codec import declaration_of
@@ -50,7 +52,9 @@ from ._parked_turns import ParkedTurns, ParkedTurnsByBehavior, read_wait, wait_k
 from ._reopening import hook_progress, is_final
 from ._replay_state import ReplayState
 from ._replaying_context import TurnContext
+from ._stop_errors import differing_chunk
 from ._stranded_turns import can_await_rollback, durable_spec, is_method_gone, stranded
+from ._turn_facts import TurnFacts
 from ._turn_ranks import assign_rank
 from ._turn_receipts import inherit_steps
 from ._undone_turns import needs_hook
@@ -61,6 +65,8 @@ ARRIVAL_S = 1.0
 """Seconds within which a request that was sent has become a turn."""
 FRESH_S = 1.0
 """A request younger than this cannot come from a backup, so its first delivery does not check for the journal."""
+CLOCK_SKEW_S = 60.0
+"""How far the clock of an earlier run may differ from the clocks of the broker and of this run."""
 
 
 async def run(
@@ -330,15 +336,23 @@ async def _cancel_sub_turns(ctx: Context, course: ReplayState) -> None:
             ctx.log.warning("a sub-turn could not be cancelled, and runs to its end", turn=turn, error=str(error))
 
 
+def _is_equivalent(facts: TurnFacts, part: Message, stored: bytes) -> bool:
+    """Return whether a replayed chunk equals a stored chunk, apart from fields that hold the current time in both."""
+    try:
+        earlier = type(part).FromString(stored)
+    except DecodeError:
+        return False
+    earlier_runs = Period(facts.stored_s - CLOCK_SKEW_S, facts.started_s + CLOCK_SKEW_S)
+    return differs_only_in_time(earlier, earlier_runs, part, Period(facts.started_s, facts.clock()))
+
+
 async def _handle(
     ctx: TurnContext, spec: RpcSpec, method: Method, request: Message, *, is_converted: bool
 ) -> Exception | None:
     """Run the handler in its middleware, and store its new chunks. Return the error that ended it, if any."""
     reply, journal, course = spec.reply, ctx.facts.journal, ctx.facts.replay
-    has_warned = False
 
     async def store(parts: AsyncIterator[Message]) -> None:
-        nonlocal has_warned
         async for part in parts:
             ctx.steps.raise_if_interrupted()
             if not isinstance(part, reply):
@@ -346,13 +360,10 @@ async def _handle(
             payload = part.SerializeToString(deterministic=True)
             if course.last_retry is not None and course.differs(payload):  # The handler may have reported the outage.
                 journal.add(course.abandon_chunks())
-            if course.differs(payload) and not has_warned:
-                has_warned = True
-                ctx.log.warning(
-                    "a replayed turn has yielded other chunks than before, so its caller may miss a chunk or get one "
-                    "twice. Keep the handler deterministic outside its steps, also across releases",
-                    turn=ctx.message_id,
-                )
+            # A single reply is the last chunk, so its readers simply keep the stored one.
+            is_compared = ctx.compares_chunks and not spec.single_reply
+            if is_compared and course.differs(payload, partial(_is_equivalent, ctx.facts, part)):
+                raise ctx.facts.stop(differing_chunk())
             if course.speak():
                 journal.add(PartEntry(payload))
             if journal.behind:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, get_args
 
 from ..._lowlevel import set_default_name
 from ..._lowlevel.decorators import set_definition
-from ..._lowlevel.storage import positional_step
+from ..._lowlevel.storage import TurnContext, positional_step
 from ..._support._subjects import check_name
 from ..._support._validation import shown
 from ..._text._strings import in_kebab_case
@@ -222,7 +222,9 @@ class Hosted(Agent):
             await history.check_room()
             costs = TurnCosts(self.budget, self.price, self.longest, self._caps)
             turn = HostedTurn(opened, history, costs, await self._tool_search.toolbox(ctx))
-            if turn.durable:  # Every stored journal has this step, and the later steps are found by their position.
+            if isinstance(ctx, TurnContext):
+                ctx.compares_chunks = False  # A replay skips the finished calls, so it may count other tokens.
+                # Every stored journal has this step, and the later steps are found by their position.
                 offers = await positional_step(ctx, "find tools", lambda: [_definition(each) for each in turn.tools])
                 turn.tools = [ToolDefinition(**each) for each in offers]
             turn.streams, turn.options = self.streams, self.run_options

@@ -360,7 +360,6 @@ def test_a_durable_turn_finds_its_answer(answered_s: float, session: str) -> Non
         async with client.follow(answer.id, Part, after=2) as rest:
             assert "".join([part.text async for part in rest]) == "ordered: a boat"
         assert Steady.sold == ["a boat"]
-        assert "other chunks" not in str(sim.logs)
 
     simulated(scenario)
 
