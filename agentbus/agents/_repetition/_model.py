@@ -71,7 +71,8 @@ class RecordedCall:
         number: The index in `CallRecord.calls`.
         payload: The result of `recorded_payload`, or nothing if the call has no content to compare.
         has_effect: False once the reply or the error has proved that the call had no effect.
-        reply: The serialized reply of a request without an effect, if a retry must get that reply again.
+        reply: The serialized reply of a request without an effect, if a retry must get that reply again. For a
+            `gather`, it is a serialized `RecordedGather`.
         refusal: The serialized `Failure` with which the receiver has refused the call, if a retry must get it again.
         is_undone: Whether a call with another chosen id has followed this one while an error was handled.
         resolution: An operator's decision. A retry need not repeat a call that has one.

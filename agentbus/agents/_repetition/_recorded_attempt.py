@@ -31,11 +31,12 @@ from ..._support._variable_block import VariableBlock
 from ..._text._strings import clip
 from ...declared._codec import declaration_of
 from ...declared._sender_conflicts import ConflictingDeclaration, parser_for
-from ...errors import NotConnected, StorageFailed, error_text
+from ...errors import NotConnected, StorageFailed, TooFewReplies, error_text
 from ...messaging._encoding._serialization import as_error, serialize, to_failure
 from ...messaging._requests._sent_call import SENT_CALL, ReplyEffect, SentCall
 from ...transports._interface import Stored
 from ._comparison import closest_call, differs_only_in_time, payload_digest, recorded_message, recorded_payload
+from ._gathered_answers import GatheredAnswers
 from ._model import Period, RecordedCall, Resolution, Route
 from ._running import RUNNING, OutgoingCall
 from ._stop_errors import (
@@ -90,6 +91,7 @@ class RecordedAttempt:
         self._made: dict[RecordedCall, None] = {}  # the calls of this attempt
         self._failed: set[RecordedCall] = set()  # those whose last try has ended with an error other than a refusal
         self._refusals: dict[RecordedCall, BaseException] = {}
+        self._gather_errors: list[tuple[RecordedCall, BaseException]] = []  # `TooFewReplies`, and agents' failures
         self._earlier_count = len(self.record.calls)
         self.saves_positions = self._earlier_count > 0
         self._missing: dict[RecordedCall, None] = {}
@@ -172,7 +174,8 @@ class RecordedAttempt:
                 self.stop(dropped_call(route, message))
         if self.stop_error is not None:
             raise self.stop_error from None
-        last_refusal = next((call for call, refusal in self._refusals.items() if has_led_to(refusal, error)), None)
+        refusals = [*self._refusals.items(), *self._gather_errors]
+        last_refusal = next((call for call, refusal in refusals if has_led_to(refusal, error)), None)
         has_forgotten = self.record.forget_unused_answers(last_refusal)
         if has_forgotten or self.record.undo or (error is not None and self.record.changed):
             await self._store.save(self.record)
@@ -206,7 +209,10 @@ class RecordedAttempt:
     async def _send[T](self, outgoing: OutgoingCall[T], handled: BaseException | None) -> T:
         call, content = await self._match(outgoing.route, outgoing.message, handled)
         self._mark_made(call)
-        if self._is_earlier(call) and call not in self._refusals and call.has_answer:
+        answers = outgoing.answers
+        if answers is not None and call.reply is not None:
+            self._restore_answers(call, answers)
+        elif self._is_earlier(call) and call not in self._refusals and call.has_answer:
             return self._recorded_answer(call, outgoing, content)
         is_first = not self._is_earlier(call) and call not in self._failed
         had_effect = call.has_effect and not is_first
@@ -223,12 +229,17 @@ class RecordedAttempt:
             call.receiver = call.receiver or report.receiver
             call.has_effect = had_effect or (report.effect is ReplyEffect.POSSIBLE and not never_began(error))
             await self._record_error(call, error)
+            if answers is not None and isinstance(error, TooFewReplies):
+                self._gather_errors.append((call, error))
+                await self._record_answers(call, answers, had_effect=had_effect, has_returned=False)
             raise
         finally:
             with suppress(ValueError):
                 SENT_CALL.reset(before)
         call.receiver = report.receiver
         await self._record_result(call, result, report.effect)
+        if answers is not None:
+            await self._record_answers(call, answers, had_effect=had_effect, has_returned=True)
         return result
 
     def _note_reaction(self, route: Route, handled: BaseException | None) -> None:
@@ -371,6 +382,25 @@ class RecordedAttempt:
             return cast("T", parser_for(outgoing.reply_type, call.reply_declaration)(call.reply))
         except (ConflictingDeclaration, DecodeError) as error:
             raise self.stop(unreadable_reply(call, error)) from None
+
+    def _restore_answers(self, call: RecordedCall, answers: GatheredAnswers) -> None:
+        try:
+            answers.restore(call, has_failed=call in self._failed)
+        except (ConflictingDeclaration, DecodeError) as error:
+            raise self.stop(unreadable_reply(call, error)) from None
+        if call.reply is None:
+            self.record.changed.add(call)
+
+    async def _record_answers(
+        self, call: RecordedCall, answers: GatheredAnswers, *, had_effect: bool, has_returned: bool
+    ) -> None:
+        answers.restore_order()
+        self._gather_errors += ((call, error) for error in answers.progress.replies.failures.values())
+        call.has_effect = answers.may_have_effect(had_effect=had_effect)
+        previous = call.reply
+        answers.write_to(call, has_returned=has_returned)
+        if call.reply != previous:
+            await self.save(call)  # The next effect may be a read of the key, which cannot wait.
 
     async def _record_start(self, call: RecordedCall) -> None:
         if not call.has_effect:

@@ -9,6 +9,7 @@ from typing import Any, Protocol
 
 from google.protobuf.message import Message
 
+from ._gathered_answers import GatheredAnswers
 from ._model import Route
 
 
@@ -20,6 +21,7 @@ class OutgoingCall[T]:
         send: Takes the automatic id, and sends the given content.
         reply_type: Set for a request, whose recorded reply can replace the call.
         skip: Takes the automatic id of such a request without sending it, so that later equal requests keep theirs.
+        answers: Set for a `gather` to named agents, whose recorded answers can replace some of its requests.
     """
 
     route: Route
@@ -27,6 +29,7 @@ class OutgoingCall[T]:
     send: Callable[[Message], Coroutine[Any, Any, T]]
     reply_type: type[Message] | None = None
     skip: Callable[[Message], object] | None = None
+    answers: GatheredAnswers | None = None
 
 
 class CallRecorder(Protocol):

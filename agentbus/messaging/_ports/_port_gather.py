@@ -12,7 +12,7 @@ from ...errors import (
 from .._encoding._serialization import (
     Cause,
 )
-from .._requests._gather_call import NamedCall
+from .._requests._gather_call import GatherProgress, NamedCall
 from .._requests._pending_calls import GatherCall, Replies, parse_reply
 from ._port_requests import RequestPort
 from ._request_route import RequestRoute
@@ -33,6 +33,7 @@ class GatherPort(RequestPort):
         at_least: int,
         at_most: int | None,
         queue_s: float = 0.0,
+        progress: GatherProgress[R] | None = None,
     ) -> Replies[R]:
         """Send a request to several agents, and return the replies in order of arrival.
 
@@ -41,6 +42,7 @@ class GatherPort(RequestPort):
         Args:
             routes: One route to all agents, or one for each named agent.
             queue_s: See `request`.
+            progress: Receives the answers. The named agents whose answers it already has are not asked.
 
         Raises:
             TooFewReplies: Fewer than `at_least` agents replied. The error holds the replies that arrived.
@@ -64,23 +66,27 @@ class GatherPort(RequestPort):
         for each in (call, *calls):
             each.port = self
             each.ends_s = until_s + queue_s if queue_s else 0.0
+        if progress is not None:
+            call.resume(progress)
+        asked = [(each, way) for each, way in zip(calls, named or (route,), strict=True) if call.waits_for(way.to)]
         try:
             if at_most != 0 and timeout_s > 0:
-                for each, way in zip(calls, named or (route,), strict=True):
+                for each, way in asked:
                     self.ask(way, message, each, timeout_s, cause)
                 await call.future
             if call.gave_up:  # otherwise the remaining handlers may finish
-                for each in calls:
+                for each, _ in asked:
                     bus.heartbeats.leave(each)
         except BaseException:
-            for each in calls:
+            for each, _ in asked:
                 bus.heartbeats.leave(each)
             raise
         finally:
             call.end()
             for each in calls:
                 bus.calls.remove(each)
-        self._count_gathered(named or (route,), call.replies, at_least)
+        if asked:
+            self._count_gathered([way for _, way in asked], call.replies, at_least)
         if len(call.replies) < at_least:
             failed = f"; {len(call.replies.failures)} failed" if call.replies.failures else ""
             error = TooFewReplies(

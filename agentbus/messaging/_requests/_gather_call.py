@@ -7,7 +7,7 @@ together reach `at_most`.
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from google.protobuf.message import Message
 
@@ -15,6 +15,7 @@ from ..._support._failure_classification import FailureKind, classify
 from ...errors import AgentBusError, DeadlineExceeded, SchemaMismatch
 from .._encoding._serialization import FAILURE_TYPE, as_error
 from ._request_call import RequestCall, Responder
+from ._sent_call import ReplyEffect
 
 GRACE_S = 0.5
 """Seconds to wait for further replies after replies and errors together have reached `at_most`."""
@@ -46,6 +47,18 @@ class Replies[R: Message](list[Reply[R]]):
         self.failures: dict[str, AgentBusError] = {}
 
 
+@dataclass(slots=True)
+class GatherProgress[R: Message]:
+    """The answers that a `gather` has so far. A retry starts with the answers that an earlier attempt has recorded.
+
+    Attributes:
+        effects: The reports of the named agents whose handlers have had no effect.
+    """
+
+    replies: Replies[R] = field(default_factory=Replies[R])
+    effects: dict[str, ReplyEffect] = field(default_factory=dict[str, ReplyEffect])
+
+
 class GatherCall[R: Message](RequestCall):
     """A request that collects replies until its deadline, or until it has `at_most` of them.
 
@@ -55,11 +68,23 @@ class GatherCall[R: Message](RequestCall):
         named: The agents that are addressed by name; empty for all agents that handle the type.
 
     Attributes:
+        replies, effects: See `GatherProgress`.
         calls: The calls that receive the replies: this call, or one for each named agent.
         gave_up: Whether the deadline passed before there were enough replies.
     """
 
-    __slots__ = ("_closing", "_discarded", "_errors", "_waiting", "at_most", "calls", "gave_up", "parse", "replies")
+    __slots__ = (
+        "_closing",
+        "_discarded",
+        "_errors",
+        "_waiting",
+        "at_most",
+        "calls",
+        "effects",
+        "gave_up",
+        "parse",
+        "replies",
+    )
 
     def __init__(
         self,
@@ -74,11 +99,24 @@ class GatherCall[R: Message](RequestCall):
         self.parse = parse
         self.at_most = at_most
         self.replies: Replies[R] = Replies()
+        self.effects: dict[str, ReplyEffect] = {}
         self._waiting = set(named) if named else None
         self._closing = self.gave_up = False
         self._discarded: set[str] = set()
         self._errors: list[AgentBusError] = []  # `replies.failures` holds only one error for the copies of an agent.
         self.calls: Sequence[RequestCall] = (self,)
+
+    def resume(self, progress: GatherProgress[R]) -> None:
+        """Count the answers in `progress`, and add the further answers to it."""
+        self.replies = progress.replies
+        self.effects = progress.effects
+        self._errors += self.replies.failures.values()
+        for name in [*self.replies.failures, *(reply.sender for reply in self.replies)]:
+            self._mark_answered(name)
+
+    def waits_for(self, name: str) -> bool:
+        """Return whether the call still needs the answer of this agent."""
+        return not self.future.done() and (self._waiting is None or name in self._waiting)
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
         if self.future.done():
@@ -185,6 +223,9 @@ class NamedCall(RequestCall):
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
         self._all.answer(kind, source, payload)
+
+    def effect_reported(self, effect: ReplyEffect) -> None:
+        self._all.effects[self.of] = effect
 
     def fail(self, error: AgentBusError) -> None:
         self._all.missed(self.of, error)
