@@ -32,6 +32,7 @@ from .._encoding._serialization import (
     LARGE_TYPE,
     PLAIN,
     Cause,
+    ReturnedEvent,
     full_name,
     serialize,
 )
@@ -268,14 +269,18 @@ def _is_same_event(bus: Bus, kept: StoredMessage, subject: str, body: bytes, any
     """Return whether a stored message is signed for the same sender, id, type, topic and content as `body`.
 
     With `any_sender`, the events of two senders are the same if they have the same verified user.
-    """
 
+    Any operator may have returned a dead letter. The signed id identifies the letter, so the content is not compared.
+    It differs between two retries if it holds a decision, or the position of a large letter's second half.
+    """
     if kept.subject.split(".")[2:] != subject.split(".")[2:]:  # The outbox of a site may rename the second token.
         return False
     if kept.body == body:
         return True
     try:
-        first, own = (bus.reading.open(subject, each, "", "", True)[0] for each in (kept.body, body))
+        (first, signer), (own, _) = (bus.reading.open(subject, each, "", "", True) for each in (kept.body, body))
+        if own.stable_id and first.type == own.type == ReturnedEvent.DESCRIPTOR.full_name:
+            return first.stable_id == own.stable_id and signer is not None and signer.role == "operator"
         if (first.type, content_of(first)) != (own.type, content_of(own)):
             return False
     except SchemaMismatch, Unauthorized, PayloadTooLarge:
