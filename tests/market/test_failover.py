@@ -147,3 +147,37 @@ def test_closed_order_book_stays_closed_for_an_earlier_order_that_is_retried():
     restore_book(restored, snapshot_book(closed))
     [refusal] = restored.handle(Order(order_id="1", trader="sun", side=OrderSide.SELL, price=1, quantity=1), 9.0)
     assert refusal.reason is Reason.TOO_LATE
+
+
+@pytest.mark.parametrize("error", [KeyError, ConnectionError])
+def test_handler_that_fails_after_its_order_leaves_neither_the_order_nor_a_trade(error):
+    tape, undisturbed, attempts = Tape(), DoubleAuction(max_per_trader=5), []
+
+    class Failing(CheckpointedAgent):
+        singleton = True
+
+        def __init__(self):
+            self.market = DoubleAuction(max_per_trader=5)
+
+        def snapshot(self):
+            return snapshot_book(self.market)
+
+        def restore(self, state):
+            restore_book(self.market, state)
+
+        @on(Numbered, durable="exchange")
+        async def place(self, order, ctx):
+            for text in trades_of(self.market, order.number, ctx.delivery.stored_s):
+                await ctx.publish(Traded(text=text), durable=True)
+            attempts.append(order.number)
+            if attempts.count(order.number) == 1:
+                raise error
+
+    async def scenario(sim):
+        node = await sim.node("a", agents=[Failing(), tape])
+        for number in range(8):
+            await node.publish(Numbered(number=number), durable=True)
+            await sim.sleep(5)
+
+    Simulation(seed=1).run(scenario)
+    assert tape.trades == [trade for number in range(8) for trade in trades_of(undisturbed, number, 0.0)] != []
