@@ -88,6 +88,7 @@ class JournalRecords:
 
     def __init__(self, facts: TurnFacts) -> None:
         self._facts = facts
+        self.predecessors: frozenset[str] = frozenset()  # A turn stays with one agent name.
 
     def record(self, path: str) -> CallRecord:
         """See `RecordStore`."""

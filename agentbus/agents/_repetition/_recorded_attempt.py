@@ -217,6 +217,7 @@ class RecordedAttempt:
         is_first = not self._is_earlier(call) and call not in self._failed
         had_effect = call.has_effect and not is_first
         report = SentCall(is_first, outgoing.reply_type is not None, partial(self._note_failure, call), content)
+        report.predecessors = self._store.predecessors
         if call.sequence:
             report.published = Stored(stream=call.stream, sequence=call.sequence, duplicate=True)
         before = SENT_CALL.set(report)

@@ -56,6 +56,7 @@ class StoredRecords:
 
     Attributes:
         work: The records, which are empty until `begin` has read them.
+        predecessors: See `RecordStore`.
         is_known: Whether `work` includes the earlier attempts.
         stop_error: Set if the store itself has stopped the work.
     """
@@ -79,6 +80,7 @@ class StoredRecords:
         self._inherited = inherited
         self._read_former = read_former
         self.work = WorkRecords()
+        self.predecessors: frozenset[str] = frozenset()
         self.stop_error: Exception | None = None
         self._created_s = self._bus.loop.time()
         self._log: RecordLog | None = None
@@ -195,7 +197,9 @@ class StoredRecords:
             versions = await log.read()
             if (leftovers := log.leftovers) is not None:
                 self._bus.shared(RecordSweeper).keep(leftovers)
-            if (work := self._newest([*versions, *await self._letter_versions(log)], decision)) is not None:
+            versions = [*versions, *await self._letter_versions(log)]
+            self.predecessors = frozenset(version.writer for version in versions if version.writer)
+            if (work := self._newest(versions, decision)) is not None:
                 self.work = work
             else:
                 await self._read_unrecorded()
@@ -264,7 +268,10 @@ class StoredRecords:
         if not is_chosen:  # The chosen id itself is unknown, so no call of a retry can be skipped for it.
             call.stream = stream
             call.sequence = event.sequence
-        if opened is not None and not opened.speaks_as(self._port.source):
+        if opened is None:
+            return
+        self.predecessors = frozenset([opened.source])
+        if not opened.speaks_as(self._port.source):
             self.work.distrust(opened.source, self._now_s())
 
     # -- writing -------------------------------------------------------------------------------------------------------

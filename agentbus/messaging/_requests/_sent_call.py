@@ -37,6 +37,7 @@ class SentCall:
         published: Where an earlier attempt has stored the event, which is then not stored again.
         find_published: Returns that position for an event's id, in a dead letter of an earlier format.
         headers: The headers with which the event must be stored.
+        predecessors: The agents that have made earlier attempts at this work, and may have published the event.
     """
 
     is_first: bool
@@ -48,6 +49,7 @@ class SentCall:
     published: Stored | None = None
     find_published: Callable[[bytes], Stored | None] | None = None
     headers: Headers | None = None
+    predecessors: frozenset[str] = frozenset()
 
 
 SENT_CALL: ContextVar[SentCall | None] = ContextVar("agentbus_sent_call", default=None)

@@ -26,11 +26,12 @@ CONCURRENT_READS = 32
 
 
 class RecordVersion(NamedTuple):
-    """The content that one node has written last. See `OpenedHead` for `stranger`."""
+    """The content that one node has written last. See `OpenedHead` for `stranger` and `writer`."""
 
     number: int
     content: bytes
     stranger: str
+    writer: str = ""
 
 
 class RecordLog:
@@ -126,7 +127,7 @@ class RecordLog:
 
     def _version_of(self, opened: OpenedHead, pieces: bytes) -> RecordVersion:
         self._version = max(self._version, min(opened.head.version, 1 << 62))
-        return RecordVersion(opened.head.version, pieces + opened.head.tail, opened.stranger)
+        return RecordVersion(opened.head.version, pieces + opened.head.tail, opened.stranger, opened.writer)
 
     def _piece_subjects(self, node: str, head: CallsHead) -> list[str]:
         count = min(head.piece_count, 1 << 20) if head.pieces_id.isalnum() else 0

@@ -29,10 +29,14 @@ class RecordCipher(Protocol):
 
 
 class OpenedHead(NamedTuple):
-    """`stranger` names the writer, unless that writer may send under the reading agent's own name."""
+    """`stranger` names the writer, unless that writer may send under the reading agent's own name.
+
+    `writer` is the agent that has signed the record, or empty if the record has no valid signature.
+    """
 
     head: CallsHead
     stranger: str
+    writer: str = ""
 
 
 class RecordSeal:
@@ -80,18 +84,18 @@ class RecordSeal:
             head = CallsHead.FromString(self.decrypt(sealed.head))
         except DecodeError, UnicodeDecodeError, Unauthorized:
             return None
-        return OpenedHead(head, self._stranger(sealed)) if head.version else None
+        return self._verify(head, sealed) if head.version else None
 
-    def _stranger(self, sealed: SealedCalls) -> str:
+    def _verify(self, head: CallsHead, sealed: SealedCalls) -> OpenedHead:
         if (guard := self._bus.guard) is None:
-            return ""
+            return OpenedHead(head, "")
         try:
             digest, opened = open_stored(guard, sealed.signature, self._signed_subject, 0.0)  # Any age is valid.
         except Unauthorized:  # The key may have been revoked after a crash, and its calls have still taken effect.
-            return "?"
+            return OpenedHead(head, "?")
         if digest != _digest(sealed.head):
-            return "?"
-        return "" if opened.speaks_as(self._agent) else opened.source
+            return OpenedHead(head, "?")
+        return OpenedHead(head, "" if opened.speaks_as(self._agent) else opened.source, opened.source)
 
     @property
     def _signed_subject(self) -> str:
