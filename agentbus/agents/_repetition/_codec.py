@@ -14,7 +14,8 @@ from ...errors import StorageFailed
 from ...messaging._durable._retry_policy import Attempts
 from ...wire.v1 import calls_pb2
 from ...wire.v1.calls_pb2 import CallResolution, StoredCallRecord, WorkCalls
-from ._model import CallRecord, HookProgress, Period, RecordedCall, Resolution, Route
+from ...wire.v1.gather_pb2 import RecordedGather
+from ._model import CallRecord, GatherRecord, HookProgress, Period, RecordedCall, Resolution, Route
 from ._work_records import WorkRecords
 
 _WIRE_RESOLUTIONS = {
@@ -140,6 +141,21 @@ def _decode_call(wire: StoredCallRecord.Call) -> RecordedCall:
         declaration=wire.declaration,
         reply_declaration=wire.reply_declaration,
     )
+
+
+def encode_gather(record: GatherRecord) -> bytes:
+    """Serialize the answers to a `gather`. Equal records have equal bytes."""
+    wire = RecordedGather(refusals=record.refusals, order=record.order, has_returned=record.has_returned)
+    for sender, payload, key in record.replies:
+        wire.replies.add(sender=sender, payload=payload, key=key)
+    return wire.SerializeToString(deterministic=True)
+
+
+def decode_gather(content: bytes) -> GatherRecord:
+    """Parse the result of `encode_gather`. Raises `DecodeError`."""
+    wire = RecordedGather.FromString(content)
+    replies = [(each.sender, each.payload, each.key) for each in wire.replies]
+    return GatherRecord(replies, dict(wire.refusals), list(wire.order), wire.has_returned)
 
 
 def encode_work(work: WorkRecords, changed: Iterable[CallRecord] | None = None) -> bytes:

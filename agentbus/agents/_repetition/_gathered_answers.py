@@ -17,8 +17,8 @@ from ...declared._sender_conflicts import parser_for
 from ...messaging._encoding._serialization import as_error, serialize, to_failure
 from ...messaging._requests._gather_call import GatherProgress, Reply
 from ...messaging._requests._sent_call import ReplyEffect
-from ...wire.v1.gather_pb2 import RecordedGather
-from ._model import RecordedCall
+from ._codec import decode_gather, encode_gather
+from ._model import GatherRecord, RecordedCall
 
 
 class GatheredAnswers:
@@ -31,7 +31,7 @@ class GatheredAnswers:
     def __init__(self, names: Sequence[str], reply_type: type[Message]) -> None:
         self._names = names
         self._reply_type = reply_type
-        self._earlier = RecordedGather()
+        self._earlier = GatherRecord((), {}, (), has_returned=False)
         self.progress = GatherProgress[Message]()
 
     def restore(self, call: RecordedCall, *, has_failed: bool) -> None:
@@ -43,15 +43,15 @@ class GatheredAnswers:
         Raises:
             ConflictingDeclaration, DecodeError: This release cannot read a recorded reply.
         """
-        earlier = RecordedGather.FromString(call.reply or b"")
+        earlier = decode_gather(call.reply or b"")
         if has_failed and not earlier.has_returned:
             call.reply = None  # A loop that waits for enough replies would otherwise get the same refusals forever.
             return
         self._earlier = earlier
-        for each in earlier.replies:
-            message = parser_for(self._reply_type, call.reply_declaration)(each.payload)
-            self.progress.replies.append(Reply(each.sender, message, each.key))
-            self.progress.effects[each.sender] = ReplyEffect.NONE
+        for sender, payload, key in earlier.replies:
+            message = parser_for(self._reply_type, call.reply_declaration)(payload)
+            self.progress.replies.append(Reply(sender, message, key))
+            self.progress.effects[sender] = ReplyEffect.NONE
         for name, failure in sorted(earlier.refusals.items()):
             self.progress.replies.failures[name] = as_error(failure)
 
@@ -76,15 +76,17 @@ class GatheredAnswers:
     def write_to(self, call: RecordedCall, *, has_returned: bool) -> None:
         """Replace the recorded answers of the call."""
         replies = self.progress.replies
-        recorded = RecordedGather(
-            order=dict.fromkeys([*self._earlier.order, *(reply.sender for reply in replies)]),
-            has_returned=has_returned or self._earlier.has_returned,
-        )
-        for reply in replies:
-            if self.progress.effects.get(reply.sender) is ReplyEffect.NONE:
-                recorded.replies.add(sender=reply.sender, payload=serialize(reply.message), key=reply.key)
-        for name, error in replies.failures.items():
-            if classify(error).kind is FailureKind.REFUSAL:
-                recorded.refusals[name] = serialize(to_failure(error))
-        call.reply = serialize(recorded, True) if recorded.replies or recorded.refusals else None
+        without_effect = [
+            (reply.sender, serialize(reply.message), reply.key)
+            for reply in replies
+            if self.progress.effects.get(reply.sender) is ReplyEffect.NONE
+        ]
+        refusals = {
+            name: serialize(to_failure(error))
+            for name, error in replies.failures.items()
+            if classify(error).kind is FailureKind.REFUSAL
+        }
+        order = list(dict.fromkeys([*self._earlier.order, *(reply.sender for reply in replies)]))
+        record = GatherRecord(without_effect, refusals, order, has_returned or self._earlier.has_returned)
+        call.reply = encode_gather(record) if without_effect or refusals else None
         call.reply_declaration = declaration_of(self._reply_type)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
@@ -72,7 +72,7 @@ class RecordedCall:
         payload: The result of `recorded_payload`, or nothing if the call has no content to compare.
         has_effect: False once the reply or the error has proved that the call had no effect.
         reply: The serialized reply of a request without an effect, if a retry must get that reply again. For a
-            `gather`, it is a serialized `RecordedGather`.
+            `gather`, it is the result of `encode_gather`.
         refusal: The serialized `Failure` with which the receiver has refused the call, if a retry must get it again.
         is_undone: Whether a call with another chosen id has followed this one while an error was handled.
         resolution: An operator's decision. A retry need not repeat a call that has one.
@@ -111,6 +111,19 @@ class RecordedCall:
     @property
     def has_answer(self) -> bool:
         return self.reply is not None or self.refusal is not None
+
+
+class GatherRecord(NamedTuple):
+    """What a retry needs of a `gather` to named agents. gather.proto describes the fields.
+
+    Attributes:
+        replies: The sender, the payload and the key of each recorded reply.
+    """
+
+    replies: Sequence[tuple[str, bytes, bytes]]
+    refusals: Mapping[str, bytes]
+    order: Sequence[str]
+    has_returned: bool
 
 
 class HookProgress(NamedTuple):
