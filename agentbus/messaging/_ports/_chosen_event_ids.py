@@ -5,7 +5,7 @@ we read the stored event. Unless our event repeats that event, we store our even
 the equal events that follow. That is necessary in two cases:
 
 * With identities, any member can store anything under a predictable id. The content and the sender of a repetition must
-  therefore be the same.
+  therefore be the same. An agent that has recorded an earlier attempt at the same work counts as the same sender.
 * Work from before the migration to format 8 keeps its ids, which all callers share. Without identities, an event with
   such an id is a repetition if its content or its caller is the same.
 """
@@ -27,6 +27,7 @@ from .._encoding._idempotency import derived_id, scoped_event_id
 from .._encoding._inbound_message import Inbound
 from .._encoding._serialization import LARGE_TYPE, Frame
 from .._pipeline._large_message_receiver import read_large
+from .._requests._sent_call import SENT_CALL
 
 FIRST_READ_S = 1.0
 """Seconds after which an unanswered read is checked for a missing permission."""
@@ -102,7 +103,8 @@ class _Write(NamedTuple):
         is_repetition = is_equal
         if signed:
             ids = (self.event.id, derived_id(self.event.id, self.event.payload))
-            is_repetition = is_equal and first.source == own.source and first.stable_id in ids
+            predecessors = () if (call := SENT_CALL.get()) is None else call.predecessors
+            is_repetition = is_equal and first.source in (own.source, *predecessors) and first.stable_id in ids
         if is_repetition or not self._is_same_caller(first):
             return is_repetition
         self.event.on_changed("stored as a new event" if signed else "skipped")
