@@ -2,6 +2,11 @@
 
 Queries are sent to ``{realm}.why``. They start with a brace, which distinguishes them from job ids on the same subject.
 A node replies with one message for each `Sent` record, followed by an `End`.
+Each is a JSON object with the record's fields, and with the node's name under ``node``.
+
+* ``{"about": "desk:187:5"}`` finds the message or reply with that id, the messages that it caused, and all messages of
+  the chain that it started.
+* ``{"answers": {"187": [5, 6]}}`` finds the node's replies to the requests 5 and 6 of the caller with the epoch 187.
 """
 
 from __future__ import annotations

@@ -9,6 +9,14 @@ The dashboard queries all agents every two seconds. With 1,000 agents, one reply
 core. The dashboard therefore sends `GROUPED` as the body of its query, which makes a node describe many agents in each
 reply (`grouped_responses`).
 
+In a ``STATS`` reply, ``data.process`` has the node's ``host``, ``cpu_s`` and ``memory_bytes``, and ``data.site`` names
+the site or the hub. ``data.outages`` reports the node's failing writes under ``storage``, with ``for_s`` and ``error``.
+The body of ``$SRV.STATS.AGENT`` can ask for more:
+
+* With the id of a running turn, ``data`` also has that turn's ``steps``, as in a `HistoryEntry`.
+* With `HANDLERS`, ``data.handlers`` lists the running handlers. With identities, the list has stacks only if the rest
+  of the body is `HANDLERS` again, signed like a frame by an operator.
+
 This module does no I/O.
 
 Reference: nats-architecture-and-design, ADR-32 (Service API).

@@ -9,6 +9,10 @@ A parent is the SHA-256 of `_PARENT` and its two children, with the smaller chil
 A leaf is a `frame_hash`, whose input starts with the length of the subject. No parent can pass for a leaf, because
 `_PARENT` would announce a subject that is longer than the whole input.
 
+Such events may also share one acknowledgement from the stream (NATS ADR-50), which does not show that the stream has
+skipped an event as a duplicate. An attacker who could guess an event's id could therefore suppress the event unnoticed.
+The ``Nats-Msg-Id`` of such an event is thus the message id, a colon and 16 random hexadecimal digits.
+
 Reference: C. K. Wong and S. S. Lam, "Digital Signatures for Flows and Multicasts" (1999).
 """
 

@@ -21,6 +21,10 @@ signature. Changing the subject or the reply subject therefore invalidates the s
 as they arrived, and never serializes them again. The hash leaves out the proof, which leads from this hash to the
 signed root of a tree (see `_shared_signatures`).
 
+A sender remembers its last number only for a limited number of subjects. Once it has discarded some numbers, a subject
+without a number may have been used before. The sender then starts above the highest discarded number, and sets flag 2,
+so that the receiver does not count the skipped numbers as lost frames.
+
 The header is not protobuf, because a parser that skips unknown fields must not run before verification, and because
 fixed offsets allow only one interpretation.
 """

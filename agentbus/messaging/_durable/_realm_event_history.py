@@ -84,7 +84,28 @@ async def ensure_history(transport: Transport, realm: str, replicas: int = REPLI
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryEntry:
-    """One entry of the history. docs/wire.md lists the kinds and their details.
+    """One entry of the history. The stored object omits empty fields. These are the kinds, with their `details`:
+
+    * ``started``: The node has started its first agent. The details are its ``agents``, the agent of each of their
+      ``durables``, the ``host``, the ``site``, and the ``expiries`` within 30 days. ``killed`` lists up to 50 nodes
+      that died earlier on this host, and had generated names and the same agents. The new node replaces the first of
+      them that is still missing. ``stopped`` has the epoch of each predecessor on this host that stopped gracefully,
+      but could not confirm its own entry.
+    * ``running``: As ``started``. It follows every `RUNNING_S`, and sooner if earlier entries could not be stored or
+      the node's identity is not renewed in time.
+    * ``stopped``: The node has shut down gracefully, or has no agent left.
+    * ``lost``: A stream has dropped at least `count` unhandled events. `name` is the durable name or the uplink.
+    * ``failure``, ``refusal``: A behavior has raised an exception. A refusal is an `AgentBusError` that is not a bug.
+      The exception of a turn's step is a failure with its own type. ``decision`` is the decision of supervision.
+    * ``restart``, ``given_up``: Supervision has restarted or stopped the agent after this error, with its ``decision``.
+    * ``calls``: Most calls to `agent` have started to fail with `error_type`. `behavior` is the request type.
+    * ``stuck``, ``blocked``: A handler is stuck, or code has blocked the event loop.
+    * ``tool_failure``, ``model_failure``: A call of a tool or a model has failed.
+    * ``turn``: A turn has ended. The details are ``id``, ``session``, ``sender``, ``durable``, ``outcome``,
+      ``duration_s``, ``input_tokens``, ``output_tokens``, ``cents``, ``models``, ``tools``, ``tool_failures``,
+      ``step_count`` and ``steps``. The steps are the last 200 model calls, tool calls and approvals, each as ``[kind,
+      name, start_s, end_s, error_type, tokens]``. After a takeover, the totals cover only the last process.
+    * ``action``: An operator has used a control of the dashboard. The details depend on the control.
 
     Attributes:
         node, epoch: The node that wrote the entry, and its run.

@@ -6,6 +6,11 @@ uplinks alike, and needs no storage, which may be down or restored from a backup
 
 The messages are not signed frames, because a node that is behind may not know the enroller's issuer. They travel
 between inboxes, which the permissions and the uplinks allow.
+
+A poll is a plain request to ``{realm}.in.{enroller}.keys``, for the nodes ``enroller`` and ``enroller-N``. Its body is
+the first 32 hexadecimal digits of the SHA-256 of the node's newest JWT, or ``none``. The reply is a line with the
+public signing keys that the enroller can use. A different JWT follows that line, compressed with zlib. On
+``$SRV.KEYS.{realm}``, nodes send a `KeyStatus` as JSON to ``agentbus doctor``.
 """
 
 from __future__ import annotations
