@@ -21,6 +21,7 @@ _EXPORTS = {
     # Features of higher layers.
     "agentbus._healing_services": ("healing_services",),
     "agentbus._readers._entities": ("entity_holds",),
+    "agentbus._readers._progress": ("entity_progress",),
     "agentbus.content._large_messages": ("LargeMessageStore",),
     "agentbus.content._node_backend": ("ContentBackend",),
     "agentbus.content._public_api": ("Content",),
@@ -68,6 +69,7 @@ if TYPE_CHECKING:
 
     from ._healing_services import healing_services as healing_services
     from ._readers._entities import entity_holds as entity_holds
+    from ._readers._progress import entity_progress as entity_progress
     from ._turns._entry_points import DurableRpc as DurableRpc
     from ._turns._entry_points import cancel as cancel
     from ._turns._entry_points import follow as follow

@@ -106,6 +106,17 @@ async def lease_names(transport: Transport, realm: str) -> list[str]:
     return sorted(subject.split(".")[2] for subject in subjects)
 
 
+async def newest_head(transport: Transport, realm: str, bucket: str, name: str) -> Head | None:
+    """Return the head of an agent's newest checkpoint in the slots. Raises as `one_key_homes`."""
+    where = f"{realm}_{bucket}"
+    slots = await asyncio.gather(*(transport.last(f"KV_{where}", f"$KV.{where}.{name}.{n}") for n in (0, 1)))
+    heads: list[Head] = []
+    for stored in filter(None, slots):
+        with suppress(CheckpointInvalid):  # deleted, imported, or not a checkpoint
+            heads.append(read_head(stored.body, ""))
+    return max(heads, key=lambda each: each.number, default=None)
+
+
 class HomeSearch:
     """Searches the buckets of one realm repeatedly. Use a new instance for a result without reused parts."""
 
@@ -139,16 +150,7 @@ class HomeSearch:
         with suppress(Unauthorized):  # The realm has removed the bucket, so no agent can use it.
             found.homes = await one_key_homes(self._transport, self._realm, bucket)
             for name in leases:
-                head = await self._newest_head(bucket, name)
+                head = await newest_head(self._transport, self._realm, bucket, name)
                 if head is not None and head.progress is not None and head.progress.positions:
                     found.checkpoints[name] = head
         return found
-
-    async def _newest_head(self, bucket: str, name: str) -> Head | None:
-        where = f"{self._realm}_{bucket}"
-        slots = await asyncio.gather(*(self._transport.last(f"KV_{where}", f"$KV.{where}.{name}.{n}") for n in (0, 1)))
-        heads: list[Head] = []
-        for stored in filter(None, slots):
-            with suppress(CheckpointInvalid):  # deleted, imported, or not a checkpoint
-                heads.append(read_head(stored.body, ""))
-        return max(heads, key=lambda each: each.number, default=None)

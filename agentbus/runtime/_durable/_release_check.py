@@ -30,6 +30,7 @@ from ._event_fields import (
     read_record,
 )
 from ._field_history import FieldChanges, can_change
+from ._replaced_entities import refusal_after_entity
 from ._replaced_handlers import NEW, OLDEST, ReplacedHandlers
 from ._replaced_types import refusal_of_new_type
 from ._waiting_events import misread_payload, payload_of, position_of, unfinished_events, while_waiting
@@ -78,10 +79,16 @@ class _HandlerCheck:
         replaced = ReplacedHandlers(self._host, self._streams, handler, self._record)
         if position is not None:
             refusal = await replaced.refusal_of_existing(position)
-            return refusal or await self._misread_events(handler.consumer, position)
+            return (
+                refusal
+                or await refusal_after_entity(self._host, self._streams, handler, position.reached, is_new=False)
+                or await self._misread_events(handler.consumer, position)
+            )
         start = await replaced.start_of_new()
         if not isinstance(start, int):
             return start
+        if refusal := await refusal_after_entity(self._host, self._streams, handler, start, is_new=True):
+            return refusal
         self._bus.shared(HandlerRecords).start_after[handler.consumer] = start
         if handler.spec.start_from in (None, OLDEST, NEW):
             return None
