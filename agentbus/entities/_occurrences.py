@@ -4,7 +4,7 @@ The count is committed before the handler starts. Otherwise a handler could char
 outage it would charge for three days with the same idempotency key, which the bank would ignore as a repetition.
 
 A call covers only the occurrences before the key's next event, request or other reminder, because that work may cancel
-or change the series. `_pacing` describes the one exception.
+or change the series. This holds even if the key falls behind, because a delay is better than a wrong count.
 """
 
 from __future__ import annotations
@@ -35,7 +35,6 @@ class OccurrenceCounter:
 
     def __init__(self, host: AgentView, clock: BrokerClock, tasks: LaneTasks, transactions: Transactions) -> None:
         self._log = host.log
-        self._now = host.port.bus.loop.time
         self._clock = clock
         self._tasks = tasks
         self._transactions = transactions
@@ -56,9 +55,7 @@ class OccurrenceCounter:
         if lane.partition.active:
             assert lane.entry is not None
             lane.add_outcome(entry=lane.entry.with_reminders((counted, *lane.entry.reminders[1:])))
-            began_s = self._now()
             await self._transactions.committed(lane)
-            lane.pace.add_series_time(self._now() - began_s)
 
     async def _covered_until_s(self, lane: Lane, reminder: Reminder) -> float:
         """Return the time up to which the call covers the occurrences."""
@@ -66,8 +63,6 @@ class OccurrenceCounter:
         schedule = reminder.series.schedule
         partition = lane.partition
         present_s = max(partition.time_s, self._clock.now())
-        if lane.pace.take_overrun(next_occurrence(schedule, reminder.due_s) - reminder.due_s):
-            return present_s
         # After an outage, a count at each step of the reader would divide the missed occurrences among many calls.
         read_s = -inf
         while read_s < partition.time_s < min(present_s - BEHIND_S, _next_work_s(lane)):

@@ -2,14 +2,9 @@
 
 A reminder counts its delay from the key's time. If its handler takes longer than that delay, the key's time falls
 further behind with each run, and never reaches the next event or request.
-
-The same happens to a series that is slower than its period, if the key's other work keeps dividing its occurrences
-among many calls. One call then covers all occurrences up to the present, ahead of that work.
 """
 
 from __future__ import annotations
-
-from math import inf
 
 from ._model import KeyEntry
 
@@ -23,27 +18,6 @@ class ReminderPace:
     def __init__(self) -> None:
         self._lag_s = 0.0
         self._overruns = 0
-        self._series_lag_s = 0.0  # by how much the calls of series have taken longer than the key's time has advanced
-        self._series_overruns = 0  # the calls since that lag was last zero
-        self._series_due_s = -inf  # the due time of the last call
-
-    def add_series_time(self, took_s: float) -> None:
-        """Count time that the key has spent on a series."""
-        self._series_lag_s += took_s
-
-    def series_called(self, due_s: float, took_s: float) -> None:
-        """Count a call of a series."""
-        self._series_lag_s = max(0.0, self._series_lag_s + took_s + RUN_OVERHEAD_S - (due_s - self._series_due_s))
-        self._series_overruns = self._series_overruns + 1 if self._series_lag_s else 0
-        self._series_due_s = due_s
-
-    def take_overrun(self, period_s: float) -> bool:
-        """Return whether a series with this period must catch up in one call, and if so, forget the lag."""
-        if self._series_overruns < MAX_OVERRUNS or self._series_lag_s < MAX_OVERRUNS * period_s:
-            return False
-        self._series_lag_s = 0.0
-        self._series_overruns = 0
-        return True
 
     def adjust(self, before: KeyEntry, entry: KeyEntry, time_s: float, took_s: float, present_s: float) -> KeyEntry:
         """Move a chain of reminders to the present if its handlers keep taking longer than its delays.

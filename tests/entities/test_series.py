@@ -157,14 +157,26 @@ async def test_count_waits_for_the_events_behind_a_long_backlog_of_other_keys(si
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("end", ["cancel", "delete", "change"])
 @simulated
-async def test_slow_series_does_not_starve_the_events_of_its_key(sim):
-    node, _ = await start(sim, Billing(calls := [], 1.3, start=series(every_s=0.25)))
+async def test_slow_series_among_events_reports_its_lag_and_counts_nothing_after_its_end(sim, end):
+    script = {
+        "start": series(every_s=0.25),
+        "cancel": lambda ctx: ctx.cancel_reminder("bill"),
+        "delete": lambda ctx: ctx.delete(),
+        "change": series(every_s=3600),
+    }
+    node, service = await start(sim, Billing(calls := [], 1.3, **script))
     await lines(node, "k", "start")
-    for _ in range(160):
+    await sim.sleep(0.1)
+    for _ in range(20):
         await note(node, "k", "event")
         await sim.sleep(0.25)
-    assert (await lines(node, "k", timeout_s=20)).count("event") == 160
+    await note(node, "k", end)
+    await sim.sleep(8)
+    assert service.statistics().overdue_reminders == 1
+    assert (await lines(node, "k", timeout_s=30)).count("event") == (0 if end == "delete" else 20)
+    assert sum(count for _, _, count in calls) == 20
     assert all(later[0] == pytest.approx(each[0] + 0.25 * each[2], abs=1e-4) for each, later in pairwise(calls))
 
 
