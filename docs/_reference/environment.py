@@ -49,6 +49,11 @@ VARIABLES = {
         "half of the disk",
         "The maximum size of the content store, such as `20GiB`, `500MB` or a number of bytes.",
     ),
+    "AGENTBUS_LOG_REWIND": (
+        "none",
+        "The sequence numbers that the log has lost and used again, such as `120-135`. An entity or a singleton whose "
+        "position was lost in that range continues with the first number.",
+    ),
     "OPENAI_BASE_URL": (
         "OpenAI's",
         "The URL of the server that `agentbus.conversations.Model` calls, including `/v1`.",

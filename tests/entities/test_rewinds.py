@@ -1,11 +1,13 @@
 """Entities and singletons apply each event once, whether the log was rewound or only its clock was wrong."""
 
 import asyncio
+import re
 from types import SimpleNamespace
 
 import pytest
 
 from agentbus.entities._log_watch import CHECK_S, LogWatch
+from agentbus.errors import ConfigurationError, DeadlineExceeded, StorageFailed
 from agentbus.messaging._durable._rewinds import LogHistory
 from tests.rare_moments import HeldCall, was_logged
 from tests.runtime.singletons.till import Till, booked, pay
@@ -71,7 +73,8 @@ async def test_the_check_downloads_an_event_only_if_the_end_of_the_log_has_chang
 @pytest.mark.sampled
 @pytest.mark.parametrize("copy", ["stopped", "paused", "running"])
 @pytest.mark.parametrize(
-    ("lost", "new", "clock_s"), [("end", 2, 0), ("end", 30, 0), ("end", 30, -600), ("all", 2, -600), ("all", 50, 0)]
+    ("lost", "new", "clock_s"),
+    [("end", 2, 0), ("end", 2, -600), ("end", 30, 0), ("end", 30, -600), ("all", 2, -600), ("all", 50, 0)],
 )
 @simulated
 async def test_an_entity_applies_the_events_that_reuse_lost_numbers(sim, copy, lost, new, clock_s):
@@ -161,25 +164,68 @@ async def test_a_deleted_witness_is_not_taken_for_a_rewind(sim):
     assert not was_logged(sim, "earlier position")
 
 
+async def hide_rewind(sim, web):
+    """Lose 10 s of the log, and return its first reused number. The clock goes back too little to leave a step."""
+    await lose_log_since(sim, web, sim.now() - 10, clock_s=-10)
+    return (await web.transport.stream_state(web.streams.log)).last + 1
+
+
+@pytest.mark.parametrize(("lost", "new"), [(1, 9), (5, 1)])
 @simulated
-async def test_a_rewind_whose_start_is_unknown_is_reported_and_repeats_nothing(sim):
+async def test_an_entity_waits_for_an_operator_if_the_start_of_a_rewind_is_unknown(sim, monkeypatch, lost, new):
     web = await sim.node("web")
     await start(sim)
-    await note(web, "k", "kept")
+    expected = await notes(web, "kept", 1)
     await sim.sleep(20)
-    await note(web, "k", "lost")
+    expected += await notes(web, "lost", lost)
     await lines(web, "k")
     await sim.stop("a")
-    await lose_log_since(sim, web, 10, clock_s=-10)
-    await notes(web, "new", 9)
+    first = await hide_rewind(sim, web)
+    expected += await notes(web, "new", new)
+    monkeypatch.setenv("AGENTBUS_LOG_REWIND", "1-2")  # This choice belongs to another rewind.
     await sim.restart("a")
-    assert (await lines(web, "k")).count("kept") == 1
-    assert was_logged(sim, "may have skipped new events")
+    (reached,) = set(re.findall(r"AGENTBUS_LOG_REWIND=FIRST-(\d+)", str(list(sim.logs))))
+    await sim.sleep(30)
+    with pytest.raises(DeadlineExceeded):
+        await lines(web, "k", timeout_s=1)
+    monkeypatch.setenv("AGENTBUS_LOG_REWIND", f"{first}-{reached}")
+    await sim.restart("a")
+    assert await lines(web, "k") == expected
+
+
+@simulated
+async def test_a_singleton_starts_only_with_an_operators_choice_if_the_start_of_a_rewind_is_unknown(sim, monkeypatch):
+    web = await sim.node("web")
+    await sim.node("a", agents=[Till()])
+    await pay(web, [0])
+    await sim.sleep(20)
+    await pay(web, [1, 2])
+    await sim.sleep(1)
+    await sim.stop("a")
+    first = await hide_rewind(sim, web)
+    await pay(web, [3, 4, 5])
+    with pytest.raises(StorageFailed, match=f"AGENTBUS_LOG_REWIND=FIRST-{first + 1}"):
+        await sim.node("refused", agents=[Till()])
+    for index, mistake in enumerate(["soon", "0-9", "9-3"]):
+        monkeypatch.setenv("AGENTBUS_LOG_REWIND", mistake)
+        with pytest.raises(ConfigurationError, match="must be a range"):
+            await sim.node(f"mistaken{index}", agents=[Till()])
+    monkeypatch.setenv("AGENTBUS_LOG_REWIND", f"{first}-{first + 1}")
+    await sim.node("b", agents=[Till()])
+    await sim.sleep(1)
+    assert (await booked(web)).numbers == list(range(6))
 
 
 @pytest.mark.parametrize(
     ("stopped", "new", "first_ahead_s", "clock_s"),
-    [(False, 1, 0, 0), (False, 6, 3600, 0), (True, 1, 0, 0), (True, 6, 3600, 0), (True, 6, 0, -600)],
+    [
+        (False, 1, 0, 0),
+        (False, 6, 3600, 0),
+        (True, 1, 0, 0),
+        (True, 6, 3600, 0),
+        (True, 6, 0, -600),
+        (True, 1, 0, -600),
+    ],
 )
 @simulated
 async def test_a_singleton_applies_the_events_that_reuse_lost_numbers(sim, stopped, new, first_ahead_s, clock_s):

@@ -80,7 +80,18 @@ class LogHistory:
                 new = middle
             else:
                 old = middle
-        return old
+        now_s = (await read_current(self._transport, self._stream)).state.time_s
+        return await self._end_while_behind(old, lost, now_s) if 0 < now_s < lost.time_s else old
+
+    async def _end_while_behind(self, old: int, lost: LogWitness, now_s: float) -> int | None:
+        """The clock has not reached the witness yet, so only a message from the clock's future is certainly old."""
+        last = await self.first_from(old)
+        if last is None or last.sequence > old or last.time_s > now_s:
+            return old
+        end = await self._before_clock_step(old)
+        if end is None or not now_s < (await self.witness_at(end)).time_s <= lost.time_s:
+            return None
+        return end
 
     async def _is_later(self, sequence: int, lost: LogWitness) -> bool:
         found = await self.first_from(sequence)
