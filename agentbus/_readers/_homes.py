@@ -107,7 +107,7 @@ async def lease_names(transport: Transport, realm: str) -> list[str]:
 
 
 async def newest_head(transport: Transport, realm: str, bucket: str, name: str) -> Head | None:
-    """Return the head of an agent's newest checkpoint in the slots. Raises as `one_key_homes`."""
+    """Return the head of an agent's newest checkpoint in the slots. Raises the same errors as `one_key_homes`."""
     where = f"{realm}_{bucket}"
     slots = await asyncio.gather(*(transport.last(f"KV_{where}", f"$KV.{where}.{name}.{n}") for n in (0, 1)))
     heads: list[Head] = []

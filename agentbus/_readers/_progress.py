@@ -1,7 +1,7 @@
 """Find which events the entity or the checkpointed agent with a given name may have handled.
 
-Every agent with a durable handler asks this when it starts, and few have ever been an entity. The search therefore
-lists a subject before it reads one. Listing needs no permission beyond those of a durable handler.
+Every agent with a durable handler runs this search when it starts, and few have ever been an entity. The search
+therefore lists a subject before it reads one. Listing needs only the permissions of a durable handler.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class EntityProgress(NamedTuple):
 
 
 async def entity_progress(bus: Bus, log: str, name: str) -> list[EntityProgress]:
-    """Return an entry for each kind of agent that has read events under a name. Raises the errors of the storage."""
+    """Return an entry for each kind of agent that has read events under a name. Raises storage errors."""
     search = _Search(bus, log, name)
     found = await asyncio.gather(search.with_keys(), search.with_one_key(), return_exceptions=True)
     progress: list[EntityProgress] = []
@@ -76,7 +76,7 @@ class _Search:
         return found
 
     async def _other_buckets(self, shared: Home) -> list[str]:
-        """Return no buckets without a marker, so that an outage of an unrelated bucket cannot stop every start."""
+        """Return buckets only if a marker exists, so that an unrelated bucket's outage cannot block every start."""
         transport = self._transport
         if has_role(transport) or not isinstance(transport, Listing):
             return []

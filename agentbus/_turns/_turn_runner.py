@@ -66,7 +66,7 @@ ARRIVAL_S = 1.0
 FRESH_S = 1.0
 """A request younger than this cannot come from a backup, so its first delivery does not check for the journal."""
 CLOCK_SKEW_S = 60.0
-"""How far the clock of an earlier run may differ from the clocks of the broker and of this run."""
+"""How far an earlier run's clock may differ from the broker's clock and this run's clock."""
 
 
 async def run(

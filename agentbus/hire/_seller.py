@@ -6,8 +6,8 @@ calls it has left and what arrived in them. The seller then drops the difference
 Invariant: a part is charged only if the buyer's debt, over all its tabs, then stays within the behavior's credit.
 
 On an escrow ledger, the updates also confirm totals. The seller collects such a total from the tab's hold only if the
-buyer does not pay, because each transaction takes room in the ledger. `StoredTabs` keeps the totals for the case
-that the seller is killed too.
+buyer does not pay, because each transaction takes room in the ledger. `StoredTabs` stores the totals in case the
+seller is killed too.
 
 With `ChannelPayments`, a debt can be paid only while its tab is open. A seller that stops therefore first asks its
 buyers to pay, and leaves the tabs that are still unpaid to its next start.

@@ -1,8 +1,8 @@
 """Stores what a seller may collect from the holds of its tabs, so that the money survives the seller's crash.
 
-If only the seller dies, the buyer pays. If both die, the ledger still has the hold, but pays only for the buyer's
-proof. Each process of the seller therefore stores the latest proof of each tab, and deletes it when the hold has been
-released.
+If only the seller dies, the buyer pays. If both die, the ledger still has the hold, but pays only against the
+buyer's proof. Each process of the seller therefore stores the latest proof of each tab, and deletes it when the hold
+has been released.
 
 Several processes may host the seller, and none may release the hold of a tab that another process still serves. A
 process therefore rewrites its records regularly, and any process collects a record that has become old.

@@ -6,11 +6,11 @@ every release signs one, so neither an enroller nor the broker has to be trusted
 The newest statement decides which signing keys are valid. Revocations and cuts only accumulate, because a command in a
 restored copy of the realm's folder signs outdated keys with a new date.
 
-A node does not adopt a JWT whose ``iat`` is earlier than that of its current JWT. The claim ``agentbus_former`` lists
-the replaced signing keys, each with its role and an end time in seconds since 1970. A durable frame whose enrolment
-such a key has signed is accepted if the frame was issued before that time. ``agentbus_cut`` lists leaked signing keys
-in the same format, and ``agentbus_revoked_at`` maps each revoked user to the time from which its durable frames are
-refused.
+A node does not adopt a JWT whose ``iat`` is earlier than the ``iat`` of its current JWT. The claim ``agentbus_former``
+lists the replaced signing keys, each with its role and an end time in seconds since 1970. If such a key has signed a
+durable frame's enrolment, the frame is accepted if it was issued before that time. ``agentbus_cut`` lists leaked
+signing keys in the same format, and ``agentbus_revoked_at`` maps each revoked user to the time from which its durable
+frames are refused.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Keeps the answers to a `gather` with named agents in the record of that call. Does no I/O.
+"""Stores the answers to a `gather` with named agents in the record of that call. Does no I/O.
 
 Each agent is treated like the receiver of a `request`. Its refusal, or its reply without an effect, is recorded, and a
 retry does not ask that agent again. The retry sends the request with the same id to the other agents.
@@ -35,7 +35,7 @@ class GatheredAnswers:
         self.progress = GatherProgress[Message]()
 
     def restore(self, call: RecordedCall, *, has_failed: bool) -> None:
-        """Take over the recorded answers, or remove them from the call if all agents must be asked again.
+        """Restore the recorded answers, or remove them from the call if all agents must be asked again.
 
         Args:
             has_failed: Whether this attempt has made the call before, and got an error.
@@ -56,7 +56,7 @@ class GatheredAnswers:
             self.progress.replies.failures[name] = as_error(failure)
 
     def restore_order(self) -> None:
-        """Sort the replies as they have arrived in the earlier attempt. The replies of further agents follow."""
+        """Sort the replies by their arrival in the earlier attempt. Replies from other agents come last."""
         positions = {name: position for position, name in enumerate(self._earlier.order)}
         self.progress.replies.sort(key=lambda reply: positions.get(reply.sender, len(positions)))
 

@@ -114,7 +114,7 @@ class RecordedCall:
 
 
 class GatherRecord(NamedTuple):
-    """What a retry needs of a `gather` to named agents. gather.proto describes the fields.
+    """The data that a retry needs from a `gather` to named agents. gather.proto describes the fields.
 
     Attributes:
         replies: The sender, the payload and the key of each recorded reply.

@@ -4,7 +4,7 @@ A failed call cannot be rolled back alone, because concurrent calls share the st
 into the state. If the model repeats such a call, we therefore fail the handler. That rolls back the whole transaction,
 and the next attempt applies the changes once, with the same keys for the tools' outside effects.
 
-We only see that the transaction has changed while a call ran, so the change of a concurrent call counts too.
+We can only detect that the transaction changed while a call ran, so a change made by a concurrent call counts too.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ._result_formatting import FailureText, StillRunningText, UnknownOutcomeTex
 
 
 class FailedChanges:
-    """The failed calls of one question during which the handler's transaction has changed."""
+    """Tracks, for one question, the tool calls that failed after the handler's transaction changed while they ran."""
 
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
@@ -34,7 +34,7 @@ class FailedChanges:
         return uncommitted_changes(self._ctx)
 
     def failed(self, name: str, identity: str, before: object, failure: FailureText) -> None:
-        """Note a failed call. After a refusal, the model may still correct the arguments."""
+        """Record a failed call. After a refusal, the model may still correct the arguments."""
         if before is None:  # The handler has no transaction.
             return
         if isinstance(failure, StillRunningText) or uncommitted_changes(self._ctx) != before:

@@ -91,8 +91,8 @@ class HistoryEntry:
       that died earlier on this host, and had generated names and the same agents. The new node replaces the first of
       them that is still missing. ``stopped`` has the epoch of each predecessor on this host that stopped gracefully,
       but could not confirm its own entry.
-    * ``running``: As ``started``. It follows every `RUNNING_S`, and sooner if earlier entries could not be stored or
-      the node's identity is not renewed in time.
+    * ``running``: Like ``started``. It is written every `RUNNING_S`, and sooner if earlier entries could not be stored
+      or the node's identity is not renewed in time.
     * ``stopped``: The node has shut down gracefully, or has no agent left.
     * ``lost``: A stream has dropped at least `count` unhandled events. `name` is the durable name or the uplink.
     * ``failure``, ``refusal``: A behavior has raised an exception. A refusal is an `AgentBusError` that is not a bug.

@@ -84,7 +84,7 @@ class LogHistory:
         return await self._end_while_behind(old, lost, now_s) if 0 < now_s < lost.time_s else old
 
     async def _end_while_behind(self, old: int, lost: LogWitness, now_s: float) -> int | None:
-        """The clock has not reached the witness yet, so only a message from the clock's future is certainly old."""
+        """The clock is still behind the witness, so only a message with a future timestamp is certainly old."""
         last = await self.first_from(old)
         if last is None or last.sequence > old or last.time_s > now_s:
             return old

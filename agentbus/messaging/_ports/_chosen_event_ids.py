@@ -1,4 +1,4 @@
-"""Stores a durable event with ``publish(id=...)``, so that its id never suppresses the event of somebody else.
+"""Stores a durable event with ``publish(id=...)``, so that its id never suppresses somebody else's event.
 
 The broker compares only ids, and each user or client of a gateway has its own ids. If the broker reports a duplicate,
 we read the stored event. Unless our event repeats that event, we store our event under a *content* id, which removes

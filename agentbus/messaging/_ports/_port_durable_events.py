@@ -271,7 +271,7 @@ def _is_same_event(bus: Bus, kept: StoredMessage, subject: str, body: bytes, any
     With `any_sender`, the events of two senders are the same if they have the same verified user.
 
     Any operator may have returned a dead letter. The signed id identifies the letter, so the content is not compared.
-    It differs between two retries if it holds a decision, or the position of a large letter's second half.
+    The content differs between retries if it holds a decision, or the position of a large letter's second half.
     """
     if kept.subject.split(".")[2:] != subject.split(".")[2:]:  # The outbox of a site may rename the second token.
         return False

@@ -42,7 +42,7 @@ class GatherPort(RequestPort):
         Args:
             routes: One route to all agents, or one for each named agent.
             queue_s: See `request`.
-            progress: Receives the answers. The named agents whose answers it already has are not asked.
+            progress: Receives the answers. A named agent is not asked if its answer is already there.
 
         Raises:
             TooFewReplies: Fewer than `at_least` agents replied. The error holds the replies that arrived.

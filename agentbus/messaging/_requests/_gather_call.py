@@ -107,7 +107,7 @@ class GatherCall[R: Message](RequestCall):
         self.calls: Sequence[RequestCall] = (self,)
 
     def resume(self, progress: GatherProgress[R]) -> None:
-        """Count the answers in `progress`, and add the further answers to it."""
+        """Count the answers in `progress`, and add later answers to it."""
         self.replies = progress.replies
         self.effects = progress.effects
         self._errors += self.replies.failures.values()

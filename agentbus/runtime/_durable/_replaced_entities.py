@@ -1,4 +1,4 @@
-"""Refuses a durable handler that would repeat the events of an entity or a checkpointed agent with its agent's name.
+"""Refuses a durable handler that would repeat the events of an entity or a checkpointed agent with the same name.
 
 Those agents store their positions with their states, so they neither create a consumer nor move an existing one.
 """
