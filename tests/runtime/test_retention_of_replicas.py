@@ -45,7 +45,7 @@ async def test_trimming_keeps_the_unfinished_events_that_the_leader_has_lost(tmp
             await publish(shop, Click(data=bytes(5000)))
         await publish(shop, Order(number=5), "first-lost")
         await damage_leader(cluster, tmp_path, shop.transport, b"<first>")
-        assert await count_in(shop, "default.log.retention-Order.*") == 1
+        assert await shop.transport.after(LOG, "default.log.retention-Order.all-lost", 0) is None
 
         trimmer = Trimmer(shop.transport, "default", None)
         for _ in range(2):  # The second pass reuses the answers of the replicas.
@@ -72,7 +72,7 @@ async def test_trimming_keeps_the_payload_of_an_event_that_the_leader_has_lost(t
         await trimmer.trim(await trimmer.read_states(), {})
         pieces = await count_in(shop, stream=CONTENT)
         await damage_leader(cluster, tmp_path, shop.transport, b"<first>")
-        assert await count_in(shop, "default.log.retention-Order") == 0
+        assert await shop.transport.after(LOG, "default.log.retention-Order", 0) is None
 
         await trimmer.trim(await trimmer.read_states(), {})
         assert await count_in(shop, stream=CONTENT) == pieces > 0

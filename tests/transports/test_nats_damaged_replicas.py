@@ -88,9 +88,10 @@ def test_deficits_ignore_what_the_other_replica_removes_later(before, after, exp
     assert deficits(counts(before), counts(after)) == expected
 
 
-async def test_from_leader_discards_the_state_of_a_replica_without_a_leader():
-    replies = asyncio.Queue()
-    for last, cluster in ((10, {}), (40, {"leader": "a"}), (10, {})):
+@pytest.mark.parametrize("of_follower", [{}, {"leader": "a", "replicas": [{"name": "a"}, {"name": "c"}]}])
+async def test_from_leader_discards_the_state_of_a_follower(of_follower):
+    replies, of_leader = asyncio.Queue(), {"leader": "a", "replicas": [{"name": "b"}, {"name": "c"}]}
+    for last, cluster in ((10, of_follower), (40, of_leader), (10, of_follower)):
         replies.put_nowait({"config": {"name": LOG, "num_replicas": 3}, "cluster": cluster, "state": last})
     assert (await from_leader(replies.get, float("inf")))["state"] == 40
     with pytest.raises(StorageFailed, match="no leader answers"):

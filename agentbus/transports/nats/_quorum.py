@@ -112,10 +112,13 @@ async def from_leader(ask: Callable[[], Awaitable[dict[str, Any]]], deadline: fl
 
     A replica that knows no leader answers with its own, older state, and only the first answer arrives. A replica that
     has stopped after a disk error does so until its server restarts, although the other replicas have a leader.
+    The stream's preferred server also answers for ten seconds after its start, and lists the leader as a replica.
     """
     while True:
         info = await ask()
-        if info["config"].get("num_replicas", 1) == 1 or info.get("cluster", {}).get("leader"):
+        cluster: dict[str, Any] = info.get("cluster") or {}
+        others = [each["name"] for each in cluster.get("replicas") or ()]
+        if info["config"].get("num_replicas", 1) == 1 or (cluster.get("leader") and cluster["leader"] not in others):
             return info
         if asyncio.get_running_loop().time() + POLL_S >= deadline:
             raise StorageFailed(
