@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from google.protobuf.wrappers_pb2 import Int64Value
 
@@ -24,6 +25,9 @@ from agentbus.security.realm._operator_folder import ENROLLER, RealmFolder
 from agentbus.security.realm._permissions import Layout
 
 from .nats_server import START_S, binary, free_cluster_port, free_port
+
+STREAMS_S = 15.0
+"""How long an enroller's start may wait for the realm's streams on a busy machine."""
 
 
 class World:
@@ -109,7 +113,10 @@ class World:
         """A node with the enroller, which makes the realm's streams."""
         agent = Enroller(self.realm.enroller, **options)
         identity = Identity(Credentials.load(self.realm.enroller / ENROLLER))
-        async with Node(identity=identity, agents={"enroller": agent}):
+        async with contextlib.AsyncExitStack() as stack:
+            # Nodes that are enrolled by hand are not held back until their streams exist, so the start waits longer.
+            with patch("agentbus.security.enroller._service.START_S", STREAMS_S):
+                await stack.enter_async_context(Node(identity=identity, agents={"enroller": agent}))
             yield agent
 
     def node(self, name: str, agents: Mapping[str, Agent] | None = None, **options: Any) -> Node:

@@ -174,8 +174,12 @@ async def test_forgotten_events_hold_only_their_own_space(server, monkeypatch, p
         await offer(office, range(1000, 1010), topic="eu.fr")
         assert (await offer(office, range(150), 20_000))[1] is None
         await until(lambda: len(handled) == 158)
-        position = await office.transport.consumer_position(LOG, "billing--retention-Order")
-        assert (position.unsettled, await count_in(office, "default.log.*.eu.fr")) == (2, 10)
+
+        async def only_broken_events_remain():
+            return (await office.transport.consumer_position(LOG, "billing--retention-Order")).unsettled == len(broken)
+
+        await poll_until(only_broken_events_remain)
+        assert await count_in(office, "default.log.*.eu.fr") == 10
         assert (await office.transport.after(LOG, "default.log.retention-Order", 11)).sequence == 31
 
 
