@@ -116,6 +116,7 @@ def failure_of(scenario):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("kind", ["event", "request", "job", "turn"])
 def test_random_value_in_a_message_is_found_and_replayed(kind):
     scenario = shop(kind, booking_with(random_note))

@@ -11,8 +11,6 @@ from . import kinds
 from .columns import COLUMNS, PROMISES, added_worker, crash, large_batch
 from .entries import ENTRIES
 from .kinds import ENTITY_EVENT, ENTITY_REQUEST, EVENT, JOB, REQUEST, STEP, Row, direct
-from .middleware_columns import MIDDLEWARE_COLUMNS
-from .middleware_kinds import FURTHER_KINDS
 from .table import CELLS, Cell
 
 GUIDES = Path(__file__).parents[3] / "docs" / "guides"
@@ -20,11 +18,12 @@ QUICK_ROWS = {"unsigned": direct(REQUEST, JOB, EVENT, ENTITY_EVENT, STEP), "sign
 
 
 def cases():
-    for cell in CELLS:
+    """CI runs every cell without identities, and every fifth cell with them."""
+    for position, cell in enumerate(CELLS):
         for mode, quick_rows in QUICK_ROWS.items():
             is_quick = cell.row in quick_rows and cell.column not in (crash, large_batch)
             marks = [] if is_quick else [pytest.mark.slow]
-            if mode == "signed" and cell.column in MIDDLEWARE_COLUMNS and cell.row.kind not in FURTHER_KINDS:
+            if mode == "signed" and not is_quick and position % 5:
                 marks.append(pytest.mark.extended)
             yield pytest.param(cell, mode == "signed", id=f"{cell.name}-{mode}", marks=marks)
 

@@ -17,11 +17,12 @@ def no_content_store(tmp_path, monkeypatch):
 
 
 def cases():
-    """CI runs each scenario with each sender, alternating between the first two variants."""
+    """CI runs each scenario with every second sender, and alternates the senders and the first two variants."""
     for row, (name, scenario) in enumerate(SCENARIOS.items()):
         for position, sender in enumerate(scenario.senders, row):
             for variant in VARIANTS:
-                marks = [] if variant == VARIANTS[position % 2] else [pytest.mark.extended]
+                is_in_ci = (position % 2 == 0 or len(scenario.senders) == 1) and variant == VARIANTS[position // 2 % 2]
+                marks = [] if is_in_ci else [pytest.mark.extended]
                 yield pytest.param(scenario, sender, variant, id=f"{name}-{sender.name}-{variant}", marks=marks)
 
 
