@@ -71,6 +71,7 @@ class _HookRecords:
         self._journal = journal
         self._replay = replay
         self.record = replay.record
+        self.predecessors: frozenset[str] = frozenset()  # A turn stays with one agent name.
 
     async def save(self, record: CallRecord) -> None:
         await in_loop(self._port, partial(self._save, record))
