@@ -38,7 +38,7 @@ class EntityProgress(NamedTuple):
 
 async def entity_progress(bus: Bus, log: str, name: str) -> list[EntityProgress]:
     """Return an entry for each kind of agent that has read events under a name. Raises storage errors."""
-    search = _Search(bus, log, name)
+    search = _ProgressSearch(bus, log, name)
     found = await asyncio.gather(search.with_keys(), search.with_one_key(), return_exceptions=True)
     progress: list[EntityProgress] = []
     for each in found:
@@ -48,7 +48,7 @@ async def entity_progress(bus: Bus, log: str, name: str) -> list[EntityProgress]
     return progress
 
 
-class _Search:
+class _ProgressSearch:
     def __init__(self, bus: Bus, log: str, name: str) -> None:
         self._bus = bus
         self._transport = bus.transport

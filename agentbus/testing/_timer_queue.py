@@ -19,7 +19,7 @@ PURGE_ABOVE = 100
 """As in asyncio, a heap with more entries than this is rebuilt when most of its timers are cancelled."""
 
 
-class _Entry(float):
+class _DueTime(float):
     """The due time of a timer."""
 
     __slots__ = ("timer",)
@@ -34,11 +34,11 @@ class TimerQueue:
     """
 
     def __init__(self) -> None:
-        self._heap: list[_Entry] = []
+        self._heap: list[_DueTime] = []
         self.cancelled = 0
 
     def add(self, timer: TracedTimer, when: float) -> None:
-        entry = _Entry(when)
+        entry = _DueTime(when)
         entry.timer = timer
         entry.timer._scheduled = True
         heappush(self._heap, entry)
@@ -74,7 +74,7 @@ class TimerQueue:
     def sort(self) -> None:
         """Restore the order after the due times of timers have changed."""
         for index, old in enumerate(self._heap):
-            entry = _Entry(old.timer.when())
+            entry = _DueTime(old.timer.when())
             entry.timer = old.timer
             self._heap[index] = entry
         heapify(self._heap)

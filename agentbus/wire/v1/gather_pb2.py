@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1d\x61gentbus/wire/v1/gather.proto\x12\x10\x61gentbus.wire.v1\"\x98\x02\n\x0eRecordedGather\x12\x37\n\x07replies\x18\x01 \x03(\x0b\x32&.agentbus.wire.v1.RecordedGather.Reply\x12@\n\x08refusals\x18\x02 \x03(\x0b\x32..agentbus.wire.v1.RecordedGather.RefusalsEntry\x12\r\n\x05order\x18\x03 \x03(\t\x12\x14\n\x0chas_returned\x18\x04 \x01(\x08\x1a/\n\rRefusalsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c:\x02\x38\x01\x1a\x35\n\x05Reply\x12\x0e\n\x06sender\x18\x01 \x01(\t\x12\x0f\n\x07payload\x18\x02 \x01(\x0c\x12\x0b\n\x03key\x18\x03 \x01(\x0c\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1d\x61gentbus/wire/v1/gather.proto\x12\x10\x61gentbus.wire.v1\"\x98\x02\n\x0eRecordedGather\x12\x37\n\x07replies\x18\x01 \x03(\x0b\x32&.agentbus.wire.v1.RecordedGather.Reply\x12@\n\x08refusals\x18\x02 \x03(\x0b\x32..agentbus.wire.v1.RecordedGather.RefusalsEntry\x12\r\n\x05order\x18\x03 \x03(\t\x12\x14\n\x0chas_returned\x18\x04 \x01(\x08\x1a\x35\n\x05Reply\x12\x0e\n\x06sender\x18\x01 \x01(\t\x12\x0f\n\x07payload\x18\x02 \x01(\x0c\x12\x0b\n\x03key\x18\x03 \x01(\x0c\x1a/\n\rRefusalsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c:\x02\x38\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,8 +35,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_RECORDEDGATHER_REFUSALSENTRY']._serialized_options = b'8\001'
   _globals['_RECORDEDGATHER']._serialized_start=52
   _globals['_RECORDEDGATHER']._serialized_end=332
-  _globals['_RECORDEDGATHER_REFUSALSENTRY']._serialized_start=230
-  _globals['_RECORDEDGATHER_REFUSALSENTRY']._serialized_end=277
-  _globals['_RECORDEDGATHER_REPLY']._serialized_start=279
-  _globals['_RECORDEDGATHER_REPLY']._serialized_end=332
+  _globals['_RECORDEDGATHER_REPLY']._serialized_start=230
+  _globals['_RECORDEDGATHER_REPLY']._serialized_end=283
+  _globals['_RECORDEDGATHER_REFUSALSENTRY']._serialized_start=285
+  _globals['_RECORDEDGATHER_REFUSALSENTRY']._serialized_end=332
 # @@protoc_insertion_point(module_scope)

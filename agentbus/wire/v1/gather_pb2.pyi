@@ -7,13 +7,6 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 class RecordedGather(_message.Message):
     __slots__ = ("replies", "refusals", "order", "has_returned")
-    class RefusalsEntry(_message.Message):
-        __slots__ = ("key", "value")
-        KEY_FIELD_NUMBER: _ClassVar[int]
-        VALUE_FIELD_NUMBER: _ClassVar[int]
-        key: str
-        value: bytes
-        def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
     class Reply(_message.Message):
         __slots__ = ("sender", "payload", "key")
         SENDER_FIELD_NUMBER: _ClassVar[int]
@@ -23,6 +16,13 @@ class RecordedGather(_message.Message):
         payload: bytes
         key: bytes
         def __init__(self, sender: _Optional[str] = ..., payload: _Optional[bytes] = ..., key: _Optional[bytes] = ...) -> None: ...
+    class RefusalsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: bytes
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
     REPLIES_FIELD_NUMBER: _ClassVar[int]
     REFUSALS_FIELD_NUMBER: _ClassVar[int]
     ORDER_FIELD_NUMBER: _ClassVar[int]
