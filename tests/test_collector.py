@@ -34,7 +34,7 @@ def test_objects_are_set_aside_in_the_block_only() -> None:
     assert (gc.get_threshold(), list(gc.callbacks)) == before
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_quick_collection_sets_nothing_aside() -> None:
     with short_pauses(clock=lambda: 0.0):
         assert gc.get_freeze_count() == 0

@@ -318,8 +318,7 @@ def test_hook_commits_the_state_and_the_events_of_its_successful_attempt(kind, o
     Simulation().run(scenario)
 
 
-@pytest.mark.slow
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @STATEFUL
 def test_hook_changes_the_state_once_despite_faults(kind, order):
     async def scenario(sim):

@@ -49,7 +49,7 @@ async def knows(sim: Simulation) -> None:
     assert reply.mean == pytest.approx(2.0, rel=1e-3)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_fleet_knows_its_load_with_loss_and_after_a_crash() -> None:
     Simulation(seed=11).run(knows)
 

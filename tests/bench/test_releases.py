@@ -14,7 +14,7 @@ from bench.releases.table import Roll, Row
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(6)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.title)
 def test_change_loses_and_repeats_nothing(row):
     Simulation().run(partial(simulate, row, ()))

@@ -44,6 +44,7 @@ def count_questions(monkeypatch):
     return agents
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("count", "delay_s", "weight"),
     [(9, 0, 0), (9, 0, 1), (30, 0.01, 0), pytest.param(300, 0.01, 0, marks=pytest.mark.slow)],

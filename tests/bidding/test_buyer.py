@@ -177,7 +177,7 @@ async def test_calls_for_proposals_share_frames_of_a_limited_size(url):
     assert (max(sizes), sum(sizes)) == (CALLS_PER_FRAME, len(numbers))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_job_that_is_over_is_freed_without_the_garbage_collector() -> None:
     async with town("memory://hall", near=Courier(2.0), far=Courier(5.0)) as (buyer, _there):
         await buyer.delegate(Delivery(), Receipt)

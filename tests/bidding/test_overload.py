@@ -84,6 +84,7 @@ async def test_job_is_sent_again_if_its_winner_has_dropped_the_bid(farm, monkeyp
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("as_requests", [False, True])
 def test_overloaded_workers_deliver_near_their_capacity(as_requests):
     assert job_sharing.goodput(2.0, seed=1, as_requests=as_requests) > 0.95

@@ -156,7 +156,7 @@ async def test_errors_show_no_secret(evm, tmp_path):
     assert "c0ffee" not in str(raised.value)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_the_command_deploys_and_keeps_the_recursion_limit(evm, tmp_path):
     chain = evm.client(tmp_path / "key")
     script = "import sys; from agentbus.cli import main; main(sys.argv[1:]); print(sys.getrecursionlimit())"

@@ -100,6 +100,7 @@ async def settled(evm, market, transactions):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("calls", "transactions"), [(20, 3), (0, 2), (100, 2)])
 async def test_the_seller_collects_the_total_and_releases_the_rest(evm, market, calls, transactions):
     async with market.open(tick_wei=7) as (_, node, listing):
@@ -371,7 +372,7 @@ async def test_coins_that_are_locked_after_a_cancellation_are_released(evm, mark
         await settled(evm, market, 2)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_job_that_costs_its_whole_limit_never_locks_more(evm, market, url, tmp_path):
     chains = {name: evm.client(tmp_path / name) for name in ("ada", "bob", "cleo")}
     providers = {name: Copier(10, payments=ChainPayments(own, market.address)) for name, own in chains.items()}

@@ -36,6 +36,7 @@ async def upgrade(node, base):
         await node.remove("till")
 
 
+@pytest.mark.extended
 async def test_restore_repeats_the_later_events_and_can_be_undone(node):
     await upgrade(node, Journal)
     current, first = (await checkpoint(node, "ls", "till")).objects
@@ -55,6 +56,7 @@ async def test_restore_repeats_the_later_events_and_can_be_undone(node):
     assert first not in (await checkpoint(node, "ls", "till")).objects
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("base", [Journal, PlainTill])
 async def test_restore_needs_force_if_the_events_cannot_be_repeated(node, base):
     await upgrade(node, base)

@@ -49,7 +49,7 @@ def test_realm_streams_are_told_apart_from_those_of_a_realm_with_a_longer_name()
         assert names == sorted(name for (name, _), owner in owners.items() if owner == realm)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_cluster_enlarges_a_stream_of_a_single_server_and_refuses_bad_changes(server, realm):
     link, name = ("--url", server.url, "--realm", realm), f"KV_{realm}_prices"
     async with Node(server.url, realm=realm) as node:
@@ -69,7 +69,7 @@ async def test_cluster_enlarges_a_stream_of_a_single_server_and_refuses_bad_chan
     assert [name, "0", "bytes", "2.0", "MiB", "1", found["servers"][0]["name"], "-", "0"] in rows
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_cluster_raises_replicas_under_traffic_and_the_stream_then_survives_its_server():
     worker, log, single = Worker(), "agentbus_prod_log", StreamLimits(replicas=1)
     async with Cluster() as cluster, Node(cluster.url, realm="prod", agents=[worker], durable=single) as node:

@@ -140,6 +140,7 @@ def test_every_command_that_connects_takes_an_address_and_is_in_the_tables():
     assert {name for name in ALL if "--identity" in options[name]} == WITH_IDENTITY.keys()
 
 
+@pytest.mark.extended
 @selections
 async def test_commands_work_through_a_distant_forwarded_port_while_a_server_is_down(folder, selected):
     async with Fleet(folder, servers=3, hosts=["localhost"]) as fleet:

@@ -67,7 +67,7 @@ async def test_an_address_is_taken_as_it_was_pasted(shell: Shell, form: str) -> 
     assert await shell.told("get", form.format(cid=cid, upper=cid.upper()), "-o", "-") == "piped"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_only_hash_adds_nothing(shell: Shell) -> None:
     cid = await shell.told("add", "--only-hash", "photos")
     assert not (shell.folder / ".home").exists()
@@ -116,6 +116,7 @@ async def test_gc_removes_what_is_not_pinned(shell: Shell) -> None:
     assert "is not in this store by itself. Run `agentbus content ls`" in again.err
 
 
+@pytest.mark.extended
 async def test_a_part_of_a_folder_is_pinned_by_itself(shell: Shell) -> None:
     cid = await shell.told("add", "photos")
     [sub] = [entry["cid"] for entry in (await shell.run("ls", cid, "--json")).objects if entry["name"] == "sub"]
@@ -126,6 +127,7 @@ async def test_a_part_of_a_folder_is_pinned_by_itself(shell: Shell) -> None:
     assert await shell.told("get", f"{sub}/deep", "-o", "-") == "sub/deep"
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("words", "status", "text"),
     [
@@ -189,7 +191,7 @@ async def test_a_full_disk_is_told(shell: Shell) -> None:
     assert "can't write to standard output: No space left on device" in ended.err
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_ctrl_c_leaves_nothing_half_added(shell: Shell) -> None:
     words = ("-m", "agentbus", "content", "add", "-")
     process = await start(*words, cwd=shell.folder, env=shell.env, stdin=asyncio.subprocess.PIPE)

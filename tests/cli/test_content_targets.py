@@ -29,7 +29,7 @@ async def test_add_reports_what_it_leaves_out(shell: Shell) -> None:
     assert await shell.told("get", f"{followed.out.strip()}/out", "-o", "-") == "text"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_get_updates_a_folder_only_with_replace(shell: Shell) -> None:
     one, two = (await shell.told("add", "one", "two")).split()
     (model := shell.folder / "model").mkdir()
@@ -45,6 +45,7 @@ async def test_get_updates_a_folder_only_with_replace(shell: Shell) -> None:
     assert read(model) == {**TWO, one: ONE}
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("words", "status"), [([], 2), (["-o", ""], 2), (["-o", "."], 1), (["-o", ".."], 1), (["-o", ".home"], 1)]
 )

@@ -18,7 +18,7 @@ from tests.hire.market import ECHO
 from tests.security.realm.conftest import worlds  # noqa: F401
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_an_owner_serves_and_an_asker_asks(worlds, tmp_path):  # noqa: F811
     world, anna = worlds(), KeyPair.create()
     anna.save(tmp_path / "anna.nk")

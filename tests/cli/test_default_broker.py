@@ -11,6 +11,7 @@ NOTE = "uses the embedded server of this computer"
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("command", [["doctor"], ["cluster"], ["backup", "realm.backup"]])
 async def test_only_the_default_broker_is_pointed_out(command, tmp_path):
     home = environment(AGENTBUS_HOME=str(tmp_path))
@@ -41,7 +42,7 @@ STORED_DATA = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_commands_for_stored_data_refuse_a_realm_that_the_default_broker_lacks(tmp_path, monkeypatch):
     monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path))
     home = environment(AGENTBUS_HOME=str(tmp_path))

@@ -95,7 +95,7 @@ async def test_invalid_variable_is_named_and_leaves_the_folder_usable(tmp_path, 
     assert intervals(tmp_path) == ["10s"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_doctor_reports_servers_that_do_not_sync_unless_the_variable_allows_it(tmp_path, monkeypatch):
     realm, url = await new_realm(tmp_path / "realm"), f"embedded://{tmp_path}/embedded"
     async with await acquire_url(url), serve_realm(realm, now_s=int(time.time())):

@@ -27,7 +27,7 @@ def cluster_leader(cluster):
     return max(wins)[1]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_commands_read_the_streams_after_the_loss_of_the_clusters_leader():
     async with Cluster() as cluster:
         async with Node(cluster.url, agents=[Worker()]):
@@ -45,7 +45,7 @@ async def test_commands_read_the_streams_after_the_loss_of_the_clusters_leader()
     assert entities.status == 0, entities.err
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_read_fails_without_a_majority_and_succeeds_if_a_leader_is_elected_in_time(monkeypatch):
     async def read(election_s):
         monkeypatch.setattr(_api_calls, "ELECTION_S", election_s)

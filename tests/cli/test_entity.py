@@ -108,6 +108,7 @@ async def test_dead_events_and_reminders_are_listed_and_retried(url):
         assert [await balance(node, guest) for guest in ("ann", "bob")] == [5, 0]
 
 
+@pytest.mark.extended
 async def test_entity_runs_with_machine_files_and_a_join_token_and_obeys_only_operators(tmp_path):
     async with Fleet(tmp_path, servers=3) as fleet:
         await fleet.start()

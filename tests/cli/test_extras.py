@@ -13,7 +13,7 @@ URL = ("--url", "memory://")
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("package", "words", "extra"),
     [

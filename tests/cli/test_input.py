@@ -50,6 +50,7 @@ async def test_detect_refuses_a_workbook_or_an_archive_with_the_remedy(tmp_path,
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("words", "content", "remedy"),
     [

@@ -11,7 +11,7 @@ from tests.cli.commands import agentbus
 from tests.learning.toys import Adds
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_learning_lists_a_run_and_drops_it_with_its_epsilon(server, realm):
     where = ("--url", server.url, "--realm", realm)
     async with Node(server.url, realm=realm, agents={"a": Adds(1)}) as node:

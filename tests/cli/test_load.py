@@ -535,7 +535,7 @@ async def test_answers_that_break_off_have_parts_but_no_latencies(server: NatsSe
     assert 0 < float(rate) < 70
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.usefixtures("node")
 async def test_a_search_finds_a_rate_and_what_the_limit_was(server: NatsServer, realm: str) -> None:
     words = ("--find", "p50=2s", "--rate", "500", "--duration", "0.1", "echo", "Reading", "--json")

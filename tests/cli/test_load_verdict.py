@@ -54,6 +54,7 @@ async def load(broker: NatsServer, *options: str, message: str = "{}") -> Ended:
     return await agentbus("load", "--url", broker.url, *schedule, *options, "worker", "Reading", message)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("options", [{}, {"durable": "work"}], ids=["live", "durable"])
 async def test_a_handler_that_falls_behind_fails(broker: NatsServer, options: dict[str, str]) -> None:
     async with Node(broker.url, agents={"worker": subscriber(0.15, **options)}):

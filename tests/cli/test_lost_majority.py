@@ -54,7 +54,7 @@ async def test_comparison_ends_early_if_the_leaders_do_not_answer():
     assert damage.uncompared["d"] == "skipped after two failed comparisons"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_errors_of_commands_and_nodes_name_the_majority():
     async def names_the_majority(call):
         try:

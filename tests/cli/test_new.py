@@ -14,7 +14,7 @@ from tests.cli.commands import agentbus, environment, finish, line_with, running
 FILES = {"README.md", "agent.py", "test_agent.py"}
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_the_project_runs_answers_and_passes_its_tests(tmp_path: Path) -> None:
     env = environment(AGENTBUS_HOME=str(tmp_path / "home"))
     written = await agentbus("new", "Wärme 2-Haus", cwd=tmp_path, env=env)

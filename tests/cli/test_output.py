@@ -34,7 +34,7 @@ def is_safe(text):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("options", "encoding"), [((), "utf-8"), (("--json",), "utf-8"), ((), "ascii")])
 async def test_call_prints_valid_json_with_the_same_text(server, realm, options, encoding):
     text = HARMLESS + HOSTILE

@@ -248,7 +248,7 @@ async def test_backlog_without_a_subscriber_has_a_row(server: NatsServer, realm:
     assert [each["name"] for each in as_json.objects] == ["echo"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_backlog_is_shown_while_a_server_with_a_temporary_consumer_is_down() -> None:
     class Archive(Agent):
         @on(Reading, durable="archive")

@@ -92,6 +92,7 @@ def test_remedies_name_an_identity_instead_of_a_folder_and_show_no_password(word
     assert _connection_options(parse(["doctor", *words])[1]) == options
 
 
+@pytest.mark.extended
 async def test_both_ends_of_a_cut_uplink_count_the_events_that_were_published_right_after_the_cut(tmp_path):
     async with (
         SiteNetwork(tmp_path) as network,

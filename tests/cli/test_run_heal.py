@@ -119,7 +119,7 @@ def cabs(tmp_path):
     return tmp_path
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_heal_restarts_the_node_under_its_name_and_outlasts_a_failed_start(cabs):
     async with command("cabs:Cab", "--heal", "--node-name", "n", "--url", "memory://", cwd=cabs) as running:
         await running.workers(1)
@@ -137,7 +137,7 @@ async def test_heal_restarts_the_node_under_its_name_and_outlasts_a_failed_start
     assert [(entry["node"], entry["agents"]) for entry in running.logged("node started")] == [("n", 4)] * 3
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_heal_kills_a_blocked_or_frozen_worker_but_not_a_slow_start_or_stop(cabs):
     (cabs / "slow-start").touch()
     async with command("cabs:Cab", "--heal", "--hang-timeout", "1", "--url", "memory://", cwd=cabs) as running:
@@ -174,7 +174,7 @@ async def test_heal_combines_with_reload(cabs):
     assert [entry["agents"] for entry in running.logged("node started")] == [4, 4]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_singleton_moves_to_the_other_worker_with_its_state(cabs, server, realm):
     words = ("cabs:Till", "--heal", "--workers", "2", "--url", server.url, "--realm", realm)
     async with command(*words, cwd=cabs) as running, Node(server.url, realm=realm) as node:

@@ -104,6 +104,7 @@ def leaks(secret, text):
     return [word for word in re.findall(r"[\w+-]{24}", secret) if word in text]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("use", USES)
 def test_command_shows_no_secret(values, use, closed_port, monkeypatch, capsys):
     use = use.replace("PORT", closed_port)

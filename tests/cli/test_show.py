@@ -36,6 +36,7 @@ async def is_parked(turn):
     return (await turn.timeline()).activity == "parked"
 
 
+@pytest.mark.extended
 async def test_operator_submits_signals_and_reads_a_turn_and_an_observer_sees_nothing(world, tmp_path):  # noqa: F811
     for role in ("operator", "observer"):
         world.credentials(role, role, ()).save(tmp_path / role)
@@ -70,6 +71,7 @@ async def test_operator_submits_signals_and_reads_a_turn_and_an_observer_sees_no
         assert "is not running" in await fail(*submit)
 
 
+@pytest.mark.extended
 async def test_one_id_of_several_things_is_an_error_that_names_them(server, realm):
     where = ("--url", server.url, "--realm", realm)
     run, fail = partial(output, where), partial(failure, where)

@@ -12,6 +12,7 @@ from tests.storage.turns.transfers import Done, Teller, Transfer
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.extended
 async def test_operator_lists_shows_retries_cancels_and_dismisses_turns(world, tmp_path):  # noqa: F811
     world.credentials("admin", "operator", ()).save(tmp_path / "admin.id")
     identity = ("--identity", str(tmp_path / "admin.id"))

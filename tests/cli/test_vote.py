@@ -23,6 +23,7 @@ from tests.votes.city import CHARTER, KEYS, LOG, NAMES, WITHOUT_WEST, Member, Un
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.extended
 async def test_a_person_lists_votes_and_verifies(server, realm, tmp_path):
     CHARTER.save(tmp_path / "city.toml")
     for name in ("west", "new"):

@@ -84,7 +84,7 @@ async def telling(*nodes: Node) -> AsyncIterator[None]:
         yield
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_the_tree_of_causes_from_whichever_message(server: NatsServer, realm: str) -> None:
     where = ("--url", server.url, "--realm", realm)
     clerk = Clerk()
@@ -146,7 +146,7 @@ class Weak(Agent):
         raise ValueError("no such room")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_the_note_of_a_scripts_last_error_leads_to_what_others_know(server: NatsServer, realm: str) -> None:
     async with telling(Node(server.url, realm=realm, name="n1", agents={"weak": Weak(), "last": Last()})):
         ended = await finish(await start("-c", SCRIPT, server.url, realm))
@@ -254,7 +254,7 @@ async def test_a_jobs_tree_is_shown_below_its_decisions_if_it_is_asked_for(serve
     assert records[4]["id"] == deal.job
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_who_bid_and_who_did_it(server: NatsServer, realm: str) -> None:
     where = ("--url", server.url, "--realm", realm)
     async with (

@@ -36,7 +36,7 @@ class Farm(Agent):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_workers_are_restarted_after_failed_work_but_not_after_a_deliberate_exit(tmp_path, server, realm):
     (tmp_path / "farm.py").write_text(FARM)
     words = ("farm:Farm", "--workers", "2", "--url", server.url, "--realm", realm)

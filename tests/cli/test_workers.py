@@ -78,7 +78,7 @@ async def ask(node, text=""):
     return (await node.request(StringValue(value=text), Int64Value, to="shop", timeout_s=WAIT_S)).value
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_workers_share_work_are_restarted_and_drain(shop, server, realm):
     where = ("--url", server.url, "--realm", realm)
     words = ("shop:Shop", "--workers", "2", "--monitor", "0", "--node-name", "n", "--drain", "120", *where)
@@ -135,7 +135,7 @@ async def test_crash_during_the_first_start_ends_the_command(tmp_path, code, sta
     assert not running.logged("worker died")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_killed_parent_leaves_no_worker_even_if_a_handler_blocks(shop, server, realm):
     words = ("shop:Shop", "--workers", "2", "--drain", "0.1", "--url", server.url, "--realm", realm)
     async with command(*words, cwd=shop) as running, Node(server.url, realm=realm) as node:
@@ -187,7 +187,7 @@ def test_several_workers_accept_a_singleton_only_if_the_attribute_is_true():
         check_agents(Namespace(heal=True, workers=2), {"other": Other})
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_liveness_probe_fails_only_when_all_workers_hang_and_none_is_killed(shop, server, realm):
     words = ("shop:Shop", "--workers", "2", "--monitor", "0", "--url", server.url, "--realm", realm)
     async with command(*words, cwd=shop) as running:
@@ -217,7 +217,7 @@ async def test_wrong_use_of_workers_is_a_usage_error(shop, words, text):
     assert (ended.status, text in ended.err) == (2, True), ended.err
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_reload_restarts_after_a_change_and_outlasts_a_syntax_error(shop):
     async with command("shop:Shop", "--reload", "--url", "memory://", cwd=shop) as running:
         await running.expect("node started")

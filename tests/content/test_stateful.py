@@ -10,7 +10,7 @@ import pytest
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
 def test_pinned_content_stays_readable_and_nobody_reads_without_permission(tmp_path, seed):
     command = [sys.executable, "-m", "tests.content.stateful", tmp_path, str(seed), "80"]

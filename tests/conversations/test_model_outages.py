@@ -10,6 +10,7 @@ from agentbus.testing import Simulation
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("is_shared", [False, True])
 @pytest.mark.parametrize("error", [ModelUnavailable, AnswerBroken])
 @pytest.mark.parametrize("fails_after", ["first", "paid"])

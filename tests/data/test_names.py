@@ -53,6 +53,7 @@ def test_an_owner_waits_for_the_lease_of_a_killed_owner(tmp_path):
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("replaced", [False, True])
 def test_an_owner_that_was_cut_off_continues_unless_another_owner_has_taken_its_name(tmp_path, replaced):
     async def scenario(sim):

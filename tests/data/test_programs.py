@@ -113,6 +113,7 @@ async def test_a_program_does_not_run_without_permission(tmp_path):
     assert not (tmp_path / "north" / "outputs").exists()
 
 
+@pytest.mark.extended
 async def test_a_program_gets_a_clock_and_random_bytes_that_do_not_depend_on_the_table(tmp_path):
     clock = program(
         "(drop (call $f (i32.const 0) (i64.const 0) (i32.const 16))) (call $put (i32.const 8))",

@@ -193,6 +193,7 @@ def test_the_package_is_the_name_of_the_file():
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("file", "package"),
     [

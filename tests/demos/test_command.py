@@ -29,8 +29,7 @@ def command(code: str, *words: str, home: Path) -> subprocess.CompletedProcess[s
     )
 
 
-@pytest.mark.slow
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "words",
     [

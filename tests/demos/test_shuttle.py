@@ -50,7 +50,7 @@ def test_the_whole_stream_with_a_detector_killed(tmp_path: Path) -> None:
     nothing_is_left(tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_with_identities_too_and_plain_lines_and_a_table_where_there_is_no_terminal(tmp_path: Path) -> None:
     done = run(DEMO, "--secure", "--kill", "--detectors", "2", "--limit", "12000", home=tmp_path)
     assert done.status == 0, str(done)
@@ -118,7 +118,7 @@ def test_a_file_that_can_not_be_read_is_told_at_once(tmp_path: Path) -> None:
     assert "Traceback" not in done.err
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_no_broker_is_a_failed_run(tmp_path: Path) -> None:
     done = run(DEMO, "--url", "nats://127.0.0.1:1", home=tmp_path)
     assert done.status == 1
@@ -158,7 +158,7 @@ def test_ctrl_c_ends_all_processes(long_file: str, tmp_path: Path, number: signa
     nothing_is_left(tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_when_the_parent_is_killed_the_others_end_by_themselves(long_file: str, tmp_path: Path) -> None:
     process = begun(long_file, tmp_path)
     assert len(processes_with(str(tmp_path / "tmp"))) >= 4

@@ -50,6 +50,7 @@ def test_a_score_does_not_depend_on_how_many_detectors_there_are(detectors: int)
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(6))
 def test_nor_on_a_network_that_loses_messages_nor_on_crashes(seed: int) -> None:
     async def scenario(sim: Simulation) -> None:

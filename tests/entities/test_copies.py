@@ -340,6 +340,7 @@ async def test_an_outbox_is_not_sent_again_after_the_age_limit(sim, monkeypatch)
     assert len(ids) == 1
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("change", "takes_s"), [("start", 4), ("start", 40), ("upgrade", 4), ("stop", 4)])
 @simulated
 async def test_slow_requests_survive_an_orderly_change_of_copies(sim, change, takes_s):

@@ -274,6 +274,7 @@ def test_cron_method_refuses_a_request_of_another_sender():
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("signed", [False, True])
 def test_cron_covers_each_occurrence_once_despite_faults(signed):
     async def scenario(sim):

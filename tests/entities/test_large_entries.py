@@ -54,7 +54,7 @@ def record_writes(service):
     return batches
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_state_of_30_mib_survives_a_takeover_on_a_cluster():
     async with Cluster(3) as cluster, Node(cluster.url) as client:
         async with Node(cluster.url, agents=[Archive()]):

@@ -44,6 +44,7 @@ def has_events(events, _):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("step", "batches", "ending"),
     [

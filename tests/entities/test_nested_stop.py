@@ -47,6 +47,7 @@ def entities(runs):
     return Lockers
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("route", "stopped"),
     [("own class", "a"), ("own class", "ac"), ("each other", "a"), ("relay", "a"), ("events", "a")],
@@ -103,6 +104,7 @@ def call_other_keys(web, count, to):
     )
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("change", ["event", "request", "version"])
 @pytest.mark.parametrize(("old", "count", "to"), [("a", 30, "left"), ("abc", 2, "left"), ("ab", 30, "relay")])
 def test_release_finishes_the_handlers_that_call_other_keys(change, old, count, to):

@@ -116,7 +116,7 @@ async def payments(sim: Simulation) -> None:
         assert order == "tea" or status == "released"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("runs", [5, pytest.param(60, marks=pytest.mark.extended)])
 def test_the_payment_captures_or_releases_each_hold_once(runs):

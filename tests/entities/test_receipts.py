@@ -207,6 +207,7 @@ async def test_large_reply_without_room_has_no_effect_and_leaves_nothing(sim):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("required", "keys"), [(True, 1), (False, 1), (False, 40)])
 @simulated
 async def test_full_bucket_refuses_new_ids_until_receipts_expire(sim, required, keys):

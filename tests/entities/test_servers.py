@@ -22,6 +22,7 @@ class Measuring(Journal):
         await super().write(str(len(text)), ctx)
 
 
+@pytest.mark.extended
 async def test_three_servers_with_identities_carry_large_messages_and_dead_letters(worlds):  # noqa: F811
     world, failing, large = worlds(servers=3, entities=("journal",)), {"2000000": ValueError}, "x" * 2_000_000
     async with (

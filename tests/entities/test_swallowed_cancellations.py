@@ -76,6 +76,7 @@ async def test_a_stop_rolls_back_a_handler_that_catches_its_cancellation(sim, ki
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("kind", ["event", "reminder"])
 @simulated

@@ -42,6 +42,7 @@ class Desk(Agent):
         self.received.append((visits.key, visits.count))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("ahead_s", [86400, -86400])
 @pytest.mark.parametrize("recovery", ["running copy", "new copy", "corrected clock"])
 @simulated

@@ -44,7 +44,7 @@ def short_planning(monkeypatch):
     monkeypatch.setattr(planner, "ITERATIONS", 100)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_trade_shortens_the_routes(tmp_path):
     figures, picture = tmp_path / "figures.json", tmp_path / "picture.svg"
     assert main(["--orders", "40", "--runs", "3", "--json", str(figures), "--svg", str(picture)]) == 0
@@ -60,6 +60,7 @@ def test_a_fifth_of_the_orders_is_called_in_before_its_window_opens():
     assert all(0 <= time < town.places[order].opens for order, time in calls(town, 1).items())
 
 
+@pytest.mark.extended
 def test_a_breakdown_moves_the_open_stops_and_changes_nothing_that_was_begun():
     town = generate(1, 30)
     later = calls(town, 1)

@@ -115,8 +115,7 @@ def test_what_comes_from_nowhere_is_found() -> None:
 # -- the day -----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [1, 2])
 def test_nobody_loses_by_trading(seed: int) -> None:
     before, after = alone(seed), once(seed)
@@ -134,7 +133,7 @@ def test_nobody_loses_by_trading(seed: int) -> None:
     assert FEED_IN <= min(prices) <= max(prices) <= RETAIL
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_one_fails_at_noon_and_the_others_go_on() -> None:
     fails = "house-14"
     before, well, failed = alone(1), once(1), once(1, fails)

@@ -12,13 +12,13 @@ from examples.intake.messages import Document
 from examples.intake.vendor_api import VendorApi
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("name", [name for name in vars(test_intake) if name.startswith("test_")])
 def test_example_passes_its_own_test(name, tmp_path):
     getattr(test_intake, name)(test_intake.Service(tmp_path))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_each_document_is_processed_once_despite_a_kill(tmp_path, capsys):
     with (tmp_path / "log").open("w") as log, patch.dict(os.environ):
         is_exact = await story.run_intake(test_intake.keyword_model, log)

@@ -19,7 +19,7 @@ BOOKED = {"ann": -900, "shop": 800, "van": 100}
 EMPTY = dict.fromkeys(BOOKED, 0)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_books_are_exact_after_kills_a_freeze_and_an_outage(tmp_path: Path) -> None:
     log = tmp_path / "log"
     done = run("examples.shop", "--log", str(log), home=tmp_path)

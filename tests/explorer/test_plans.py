@@ -16,6 +16,7 @@ GUIDES = Path(__file__).parents[2] / "docs" / "guides"
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("feature", "faults", "first_seed"), batches(200, 10))
 def test_fixed_plans_keep_the_promises(feature, faults, first_seed):
     explore(scenario(feature, faults), runs=10, seed=first_seed)

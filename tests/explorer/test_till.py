@@ -17,6 +17,7 @@ def till(padding):
     return scenario
 
 
+@pytest.mark.sampled(1)
 def test_till_is_exact_in_a_few_runs(padding):
     explore(till(padding), runs=5, seed=1000)
 

@@ -176,7 +176,7 @@ async def test_tools_come_back_with_their_server(url):
                 assert f"new{number}" in await names(node)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_command_that_is_killed_or_hangs_is_started_again_and_no_process_remains(url):
     program = Path(foreign_mcp_server.__file__)
     tools = McpTools(command=[sys.executable, program.name], cwd=program.parent, timeout_s=2)

@@ -278,7 +278,7 @@ async def test_stdio_server_logs_elsewhere_and_announces_late_agents(tmp_path, m
         assert received.empty()  # A line that is not JSON-RPC would arrive as an exception.
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_stdio_server_refuses_a_request_that_is_not_utf8_and_continues():
     words = ["-m", "agentbus", "mcp", "stall", "--url", "memory://"]
     server = await asyncio.create_subprocess_exec(sys.executable, *words, stdin=PIPE, stdout=PIPE)

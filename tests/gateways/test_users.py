@@ -100,7 +100,7 @@ async def test_gateway_without_the_mark_admits_no_client_with_users(tmp_path):
         assert clients.find("secret") is None
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_commands_show_the_user(tmp_path):
     world, path, boss = World(tmp_path), tmp_path / "clients.toml", KeyPair.create()
     boss.save(tmp_path / "boss.key")

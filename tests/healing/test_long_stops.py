@@ -32,6 +32,7 @@ class Observer(Agent):
         self.faults.append(fault)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("network", "drain_s"), [("local", 25), ("lan", 45)])
 def test_draining_node_is_not_convicted_as_silent(network, drain_s):
     faults = []

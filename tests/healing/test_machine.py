@@ -171,7 +171,7 @@ def test_rate_limits_hold_for_any_sequence(asked: list[tuple[str, str, float]]) 
             assert all(counts.count(key) <= limit for key in set(counts))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @given(st.lists(st.tuples(st.sampled_from(KINDS), st.sampled_from(NODES), st.floats(0.0, 3.0)), max_size=40))
 @settings(max_examples=60, deadline=None)
 def test_a_dry_run_changes_nothing(asked: list[tuple[str, str, float]]) -> None:

@@ -68,27 +68,30 @@ def remedies(
     return [each["outcome"] if each["action"] == "report" else f"{each['action']} {each['node']}" for each in found]
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize(("only_one", "pings"), [(False, 10), (True, 1)])
 def test_broken_instance_is_restarted_alone_also_beside_a_busy_behavior(only_one: bool, pings: int) -> None:
     assert remedies(lambda _, instance: instance == 0, only_one=only_one, pings=pings) == ["restart-agent a"]
 
 
+@pytest.mark.extended
 def test_node_restarts_if_its_agent_fails_again_while_the_copies_succeed() -> None:
     assert remedies(lambda ctx, _: ctx.node == "a") == ["restart-agent a", "restart a"]
 
 
+@pytest.mark.extended
 def test_only_caller_of_a_behavior_is_not_blamed_if_the_copies_answer_it() -> None:
     assert remedies(lambda _, instance: instance == 0, pings=1, one_caller=True) == ["restart-agent a"]
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize("one_caller", [False, True])
 def test_one_callers_bad_input_restarts_nothing(one_caller: bool) -> None:
     found = remedies(lambda ctx, _: ctx.sender == "busy", only_one=True, pings=1, one_caller=one_caller)
     assert set(found) == {"not restarted: the caller 'busy' causes nearly all failures, and others succeed"}
 
 
+@pytest.mark.extended
 def test_failures_that_follow_a_singleton_move_it_only_once() -> None:
     first, *later = remedies(lambda _ctx, _instance: True, only_one=True)
     assert first == "restart-agent a"

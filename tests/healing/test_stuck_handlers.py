@@ -139,7 +139,7 @@ def test_long_event_is_cancelled_once_even_if_it_moves_again(kind: str) -> None:
     Simulation(2).run(scenario)
 
 
-@pytest.mark.sampled
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("max_deliver", [2, None])
 def test_event_that_always_exceeds_a_declared_limit_becomes_a_dead_letter(kind: str, max_deliver: int | None) -> None:
@@ -192,6 +192,7 @@ def test_first_run_that_blocks_work_is_reported_but_not_cancelled(kind: str) -> 
     Simulation(11).run(scenario)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("hung", "action"), [(range(8), "restart-agent"), (range(4), "cancel")])
 def test_entity_gets_a_new_instance_only_if_all_its_keys_hang(hung: range, action: str) -> None:
     async def scenario(sim: Simulation) -> None:
@@ -221,6 +222,7 @@ def test_thread_of_a_cancelled_handler_frees_its_work_slot(kind: str) -> None:
     Simulation(13).run(scenario)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("kind", "takes_s"), [("singleton", 0), ("singleton", 20), ("copies", 20)])
 def test_timer_that_waits_for_the_lock_of_a_stuck_handler_finishes(kind: str, takes_s: int) -> None:
     lock, ticks = asyncio.Lock(), list[str]()

@@ -103,6 +103,7 @@ async def test_a_bad_chunk_keeps_the_unchecked_results(running):
     assert len(checked) == 60 - len(unchecked) < 30
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "reason", ["expired", "unpaid", "crowded", "", "too large", "new price", "terms", "settled", "no tab", "left"]
 )
@@ -205,6 +206,7 @@ async def test_a_cancelled_job_frees_its_providers(running):
         assert await EscrowClient(node).balance("buyer") == 10**6 - 20
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "reason", ["expired", "unpaid", "crowded", "too large", "new price", "terms", "settled", "no tab", "left"]
 )

@@ -27,6 +27,7 @@ def model():
     return Model(lambda messages, tools: "a boat")
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("make", [model, hosted])
 async def test_a_priced_model_answers_only_on_a_tab(url, make):
     seller = priced(call=5, byte=2)(make())
@@ -73,6 +74,7 @@ async def test_the_tools_of_a_seller_stay_free(url):
         assert (await node.request(CallTool(name="sample", arguments="{}"), ToolResult, to="shop")).text == "free"
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("make", [model, hosted])
 @pytest.mark.parametrize("successor", [lambda agent: agent, lambda agent: renew(agent) or agent, again, copy.copy])
 async def test_a_price_and_an_account_stay_with_one_instance_across_restarts(make, successor):
@@ -115,6 +117,7 @@ def remembering_agent():
     return Hosted(Agent(FunctionModel(stream_function=answer)))
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("make", [remembering_model, remembering_agent])
 async def test_buyers_have_separate_sessions(url, make):
     async def ask(node, text, session):

@@ -18,6 +18,7 @@ from .market import ECHO, RealProvider, Words, cost, fund, read, shop
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.extended
 async def test_services_are_hired_in_a_realm_with_identities(worlds, tmp_path, monkeypatch):  # noqa: F811
     monkeypatch.setattr("agentbus.hire._listings.SEARCH_S", 3.0)
     world = worlds(escrows=("escrow",))

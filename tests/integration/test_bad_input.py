@@ -172,8 +172,7 @@ def expected(subject: str, body: bytes) -> tuple[int, int]:
     return 0, len(frame.payloads)
 
 
-@pytest.mark.slow
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 async def test_bad_payloads_kill_nobody_and_each_is_counted(url: str) -> None:
     loop = asyncio.get_running_loop()
     problems: list[dict[str, object]] = []
@@ -249,8 +248,7 @@ def live_objects() -> Counter[str]:
     return Counter(name for thing in gc.get_objects() if (name := type(thing).__name__) in wanted)
 
 
-@pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.extended
 @pytest.mark.parametrize("fault", ["handler", "nobody"])
 async def test_thousands_of_failing_requests_leave_nothing_behind(url: str, fault: str, monkeypatch) -> None:
     # pytest keeps every log record, and a slower machine logs more of them.

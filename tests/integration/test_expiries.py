@@ -71,6 +71,7 @@ async def test_events_wait_for_longer_than_the_age_limit(sim, host):
     assert shop.shipped == [0, 1, 2]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("host", ["paused", "stopped", "crashed"])
 @simulated
 async def test_key_continues_after_its_failing_event_has_expired(sim, host):
@@ -106,6 +107,7 @@ async def test_session_lasts_for_30_days_after_each_use(sim):
         assert await shop.ask("count") == expected
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("before_days", "waiting_days"), [(0, 45), (29.9, 45), (30.1, 0), (45, 0)])
 @simulated
 async def test_copy_of_a_signed_event_is_refused_however_long_it_waits(sim, before_days, waiting_days):
@@ -182,6 +184,7 @@ async def test_entity_that_has_run_for_a_month_is_still_known_to_a_renamed_succe
     assert await records.names("state") == names
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("durable", [False, True])
 @simulated
 async def test_deployments_leave_nothing_in_the_broker_after_a_month(sim, durable, monkeypatch):

@@ -36,7 +36,7 @@ def federated(learners, start, rounds, **plan):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "model",
     [

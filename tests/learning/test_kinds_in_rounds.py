@@ -150,7 +150,7 @@ class Adapts(Owns):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("size", [20_000, 400_000])
 @pytest.mark.parametrize(("seed", "limit"), [(0, 2.2), (1, 2.7)], ids=["equal start", "other start"])
 async def test_first_round_of_a_call_moves_less_than_three_times_the_trained_bytes(size, seed, limit):
@@ -178,6 +178,7 @@ def test_start_with_an_infinite_buffer_is_refused_by_name(create):
         create(None, start)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("size", [4, 400_000])
 async def test_saved_run_keeps_its_frozen_arrays_if_the_start_has_others(size, tmp_path):
     url = f"memory://{tmp_path.name}"

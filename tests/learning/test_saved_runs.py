@@ -372,6 +372,7 @@ def test_run_without_an_identity_continues_with_an_infinite_epsilon():
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("learner", "survives", "expected", "warning"),
     [
@@ -396,6 +397,7 @@ async def test_coordinator_on_a_new_disk(learner, survives, expected, warning, t
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("survives", "expected"), [(True, [[], [1, 2, 3]]), (False, [[1, 2, 3]] * 2)])
 async def test_program_with_several_calls_on_a_new_disk(survives, expected, tmp_path):
     url, start = f"memory://{tmp_path.name}", [np.zeros(300_000)]

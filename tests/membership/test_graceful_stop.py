@@ -54,7 +54,7 @@ class Observer(Agent):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("slow", [SlowHandler, SlowHook])
 @pytest.mark.parametrize("healing", [False, True])
 def test_slow_stop_causes_no_suspicion_fault_or_incident(slow, healing):

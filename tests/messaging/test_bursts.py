@@ -92,7 +92,7 @@ def test_pauses_between_resends_grow(resends):
     Simulation(seed=1).run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_useful_resends_get_a_burst_past_a_frozen_copy():
     async def scenario(sim):
         office = await office_of(sim, copies=2)

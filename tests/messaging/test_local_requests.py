@@ -123,7 +123,7 @@ async def test_messages_that_the_broker_does_not_take_whole_arrive_within_a_proc
             assert reply.value == bytes(2 * size)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_stopped_node_is_forgotten_by_those_that_have_asked_its_agents() -> None:
     async with Node("memory://") as asker:
         async with Node("memory://", agents={"clerk": Clerk()}) as host:

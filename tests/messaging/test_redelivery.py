@@ -298,10 +298,9 @@ def test_waiting_request_ends_with_its_node(ask):
     Simulation(seed=1).run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @both_forms
 @both_receivers
-@pytest.mark.sampled(2)
 def test_requests_take_effect_once_under_random_faults(ask, till):
     async def scenario(sim):
         keys = []

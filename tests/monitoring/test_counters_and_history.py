@@ -172,7 +172,7 @@ def test_a_backlog_is_at_most_five_seconds_old():
     Simulation(seed=1).run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_ps_shows_tools_models_and_backlogs_of_a_real_broker(tmp_path):
     server = NatsServer(tmp_path).start()
     try:
@@ -218,7 +218,7 @@ async def test_a_realm_without_the_stream_works_and_a_push_adds_it_for_operators
         world.stop()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_node_that_started_before_the_push_enters_the_history(tmp_path, monkeypatch):
     monkeypatch.setattr(_realm_event_history, "RETRY_S", 0.05)
     monkeypatch.setattr(_realm_event_history, "STORE_S", 0.5)

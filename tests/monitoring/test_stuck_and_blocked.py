@@ -159,8 +159,7 @@ class Mailer(agentbus.Agent):
 """
 
 
-@pytest.mark.slow
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("code", "place", "detail"),
     [
@@ -181,7 +180,7 @@ async def test_the_next_process_reports_a_block_that_was_ended_by_a_kill(tmp_pat
     assert [card["title"] for card in shown["problems"]] == [f"{place} has blocked the event loop"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_only_operators_read_stacks(tmp_path):
     world = World(tmp_path)
     world.start()

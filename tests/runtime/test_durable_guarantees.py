@@ -61,7 +61,7 @@ def test_what_only_waited_in_processes_that_died_uses_up_no_attempt() -> None:
     Simulation(seed=3, limit_s=1e6).run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_an_outage_of_hours_loses_nothing_and_ends_with_pauses_of_up_to_ten_minutes() -> None:
     tries: list[float] = []
 

@@ -245,6 +245,7 @@ def test_run_logs_how_to_call_its_agent() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("closed", [">&-", "<&- >&- 2>&-", "close"])
 def test_a_program_starts_and_ends_without_standard_files(closed: str) -> None:
     ended = subprocess.run(

@@ -36,7 +36,7 @@ class Inbox(Agent):
         self.heard.append(word.value)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_the_owner_sees_what_its_agent_hears_after_restarts(url: str) -> None:
     inbox = Inbox()
     async with Node(url, agents={"inbox": inbox}) as node:

@@ -76,8 +76,7 @@ async def test_restart_that_interrupts_the_start_is_raised_as_a_restart():
         await node.start()
 
 
-@pytest.mark.slow
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize("words", [("prog.py",), ("-m", "prog")])
 async def test_restart_keeps_the_name_the_pid_and_the_arguments_after_chdir(folder, words):
     async with python(*words, "two words", cwd=folder) as process:
@@ -89,7 +88,7 @@ async def test_restart_keeps_the_name_the_pid_and_the_arguments_after_chdir(fold
         assert (await end(process, signal.SIGINT)).status == 0
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_restart_is_repeated_with_a_longer_pause_if_the_start_fails(folder):
     async with python("./prog.py", cwd=folder) as process:
         node, *_ = json.loads(await line(process.stdout))
@@ -101,6 +100,7 @@ async def test_restart_is_repeated_with_a_longer_pause_if_the_start_fails(folder
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("number", "out"), [(signal.SIGTERM, "own handler\nreturned\n"), (signal.SIGINT, "returned\n")]
 )
@@ -114,6 +114,7 @@ async def test_signal_during_the_pause_makes_run_return(folder, number, out):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 async def test_child_of_multiprocessing_does_not_run_the_command_line_of_its_parent(folder, method):
     (folder / "launcher.py").write_text(f"""

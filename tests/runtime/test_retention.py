@@ -386,6 +386,7 @@ def mailing(sent, size):
     ids=["small", "large"],
 )
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @simulated
 async def test_full_log_drains_through_a_chain_of_publishing_handlers(sim, limits, size, fitting):
     sent = []

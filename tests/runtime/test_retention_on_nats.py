@@ -164,6 +164,7 @@ async def test_offline_site_keeps_its_events_and_a_hub_without_nodes_does_not_bl
     assert sorted(handled) == [*range(5), *accepted]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("purges_patterns", [True, False])
 async def test_forgotten_events_hold_only_their_own_space(server, monkeypatch, purges_patterns):
     monkeypatch.setattr(DomainAccess, "purges_patterns", purges_patterns)

@@ -77,7 +77,7 @@ def test_a_forked_process_has_the_programs_handler(loop: Loop, told: list[int]) 
     assert told == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_signal_right_after_a_fork_is_not_lost() -> None:
     """As when a pool of processes is ended as soon as it has done its work."""
 

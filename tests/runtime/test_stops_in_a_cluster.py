@@ -66,7 +66,7 @@ async def until_reachable(caller, to):
             return await caller.request(Lookup(key="first"), Lookup, to=to, timeout_s=30)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("by_name", [True, False])
 @pytest.mark.parametrize("kind", [Single, Saved, Keyed])
 async def test_deployment_loses_no_request_without_an_id(kind, by_name):

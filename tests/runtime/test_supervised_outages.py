@@ -82,6 +82,7 @@ def state_of(node):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @KINDS
 @pytest.mark.parametrize("connects_lazily", [False, True])
 def test_restarts_slow_down_until_the_outage_ends(kind, connects_lazily):

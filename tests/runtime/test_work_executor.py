@@ -312,7 +312,7 @@ def test_a_process_ends_when_its_program_is_killed(tmp_path: Path) -> None:
     asyncio.run(until((tmp_path / "it.over").exists))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_program_without_the_usual_guard_is_told(tmp_path: Path) -> None:
     script = tmp_path / "program.py"
     script.write_text(

@@ -87,7 +87,7 @@ async def test_a_single_server_needs_room_for_only_one_replica(tmp_path):
         server.kill()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_deposed_leader_confirms_nothing_and_reports_no_conflict():
     async with Cluster(3, partitions=True) as cluster, Node(cluster.url_of(1)) as far:
         there = await Bucket.open(far.transport, "seats", realm="agentbus", max_bytes=4000, timeout_s=60)
@@ -134,7 +134,7 @@ async def test_a_user_who_may_not_purge_gets_confirmed_reads_without_a_warning()
         assert "permission" not in node.transport.statistics().errors
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_node_leaves_a_server_that_is_cut_off_unless_it_knows_no_other():
     async with Cluster(3, partitions=True) as cluster, Node(cluster.url) as mobile:
         first = mobile.transport.server_name

@@ -20,7 +20,7 @@ def elections_won(cluster, index):
     return (cluster._home(index) / "server.log").read_text().count("Self is new JetStream cluster metadata leader")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_node_leaves_a_cut_off_server_while_it_opens_its_first_stream(monkeypatch):
     monkeypatch.setattr(_storage_monitor, "DEPOSED_S", 3600.0)  # the slow path, for a node that opens no stream
 

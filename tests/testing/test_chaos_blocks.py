@@ -54,6 +54,7 @@ def test_block_refuses_agents_that_it_cannot_restart():
         explore(scenario, runs=1)
 
 
+@pytest.mark.extended
 def test_each_block_injects_its_own_kinds():
     seen = {"pause": set(), "crash": set()}
 

@@ -95,8 +95,7 @@ async def test_partition_holds_exactly_the_named_directions_until_heal() -> None
             await greetings.wait(word, everywhere)
 
 
-@pytest.mark.slow
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize("secure", [False, True])
 async def test_partition_deposes_the_leader_also_after_a_restart(secure: bool, tmp_path: Path) -> None:
     if secure:
@@ -133,6 +132,7 @@ async def test_elect_makes_each_server_the_leader() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", [Cluster, RealmCluster])
 async def test_start_waits_for_a_route_that_is_ready_after_the_quorum(kind, tmp_path):
     probes = []
@@ -184,7 +184,7 @@ def test_partition_without_relays_names_the_argument(tmp_path: Path) -> None:
         cluster.heal()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_partition_and_elect_refuse_what_cannot_be_done() -> None:
     async with Cluster(3, partitions=True) as cluster:
         for first, second in [([0], [0, 1]), ([], [1]), ([0], [3]), ([-1], [0])]:

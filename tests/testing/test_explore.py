@@ -55,7 +55,7 @@ def test_corrected_program_passes(scenario, runs):
     explore(partial(scenario, fixed=True), runs=runs)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_failure_replays_in_a_process_with_another_hash_seed():
     *story, _, replay = story_of(mistakes.window_in_a_rare_branch)
     assert story[-1].endswith("await asyncio.sleep(0)")

@@ -16,7 +16,7 @@ from agentbus.transports.nats._transport import NatsTransport
 from harness.folders import paths_in
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_no_write_is_lost_with_the_leader_and_no_change_is_left_out() -> None:
     async with Cluster(3) as cluster:
         transports = [NatsTransport(cluster.url_of(index), name=f"n{index}") for index in range(3)]

@@ -39,6 +39,7 @@ def node(realm: RealmFolder, name: str) -> Node:
     return Node(identity=Identity(realm.enroll(pair, wanted, int(time.time()), 600)))
 
 
+@pytest.mark.extended
 async def test_a_realm_of_three_loses_the_leader_and_goes_on(tmp_path: Path) -> None:
     realm = realm_of(tmp_path, 3)
     log = "agentbus_plant_log"

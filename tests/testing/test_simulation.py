@@ -60,7 +60,7 @@ def test_other_seeds_give_other_logs() -> None:
     assert len({logged(seed) for seed in range(10)}) == 10
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_one_seed_gives_one_log_in_any_process() -> None:
     program = "import sys; from tests.testing.test_simulation import logged; sys.stdout.buffer.write(logged(5))"
     root = Path(__file__).parents[2]

@@ -116,7 +116,7 @@ def failure_of(scenario):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["event", "request", "job", "turn"])
 def test_random_value_in_a_message_is_found_and_replayed(kind):
     scenario = shop(kind, booking_with(random_note))
@@ -127,6 +127,7 @@ def test_random_value_in_a_message_is_found_and_replayed(kind):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "fields",
     [
@@ -153,6 +154,7 @@ def test_random_argument_of_a_step_is_found():
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["event", "turn"])
 def test_current_time_in_a_message_stops_nothing(kind):
     explore(shop(kind, booking_with(lambda ctx: {"at_s": time.time(), "at": datetime.now(UTC)})), runs=10)

@@ -440,8 +440,8 @@ def test_stored_data_expires():
     Simulation().run(scenario)
 
 
+@pytest.mark.extended
 @SLOW
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("signed", [False, True])
 def test_no_node_is_considered_dead(signed):
     async def scenario(sim):

@@ -98,7 +98,7 @@ async def test_from_leader_discards_the_state_of_a_follower(of_follower):
         await from_leader(replies.get, 0.0)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_healthy_replicas_cause_no_alarm_under_retention_expiry_and_deletion(caplog):
     busy = {
         "full": {"max_msgs": 20},
@@ -134,7 +134,7 @@ async def test_healthy_replicas_cause_no_alarm_under_retention_expiry_and_deleti
     assert ALARM not in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_followers_fill_each_kind_of_gap_from_another_replica(tmp_path, caplog):
     streams = ("middle", "head", "unnoticed", "last", "twice")
     async with Cluster(3, folder=tmp_path) as cluster, Node(cluster.url_of(0)) as node:
@@ -156,7 +156,7 @@ async def test_followers_fill_each_kind_of_gap_from_another_replica(tmp_path, ca
     assert ALARM in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_replica_that_stops_on_a_running_server_misleads_no_reader(tmp_path):
     async with Cluster(3, folder=tmp_path) as cluster, Node(cluster.url_of(0)) as node:
         transport = node.transport
@@ -176,7 +176,7 @@ async def test_a_replica_that_stops_on_a_running_server_misleads_no_reader(tmp_p
         assert any("server-2" in each.silent for each in observer.cluster.streams)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_damaged_leader_is_reported_and_hides_no_event_or_key(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr("agentbus.monitoring._dashboard._network.COMPARISON_S", 1.0)
     monkeypatch.setattr("agentbus.transports.nats._lost_messages.COUNT_S", 60.0)

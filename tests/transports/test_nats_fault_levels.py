@@ -27,7 +27,7 @@ def levels(logs, *kinds, text=""):
     return [line["log_level"] for line in logs if line.get("kind") in kinds and text in line["text"]]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_lost_majority_is_info_at_first_and_then_a_warning(logs, connect):
     async with Cluster(3) as cluster:
         transport = await connect(cluster.url_of(0))

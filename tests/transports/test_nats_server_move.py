@@ -77,6 +77,7 @@ async def connect_to_first(connect, cluster, **options):
     return transport
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("route", ["listed address", "load balancer"])
 async def test_move_keeps_all_messages_in_both_directions(route, connect):
     async with Cluster(settings=PATIENT) as cluster, Proxy(cluster._ports[0]) as balancer:
@@ -102,6 +103,7 @@ async def test_move_keeps_all_messages_in_both_directions(route, connect):
         assert (mover._links.link.where == f"127.0.0.1:{balancer.port}") == (route == "load balancer")
 
 
+@pytest.mark.extended
 async def test_move_keeps_the_order_of_sent_messages_if_the_old_route_is_slower(connect):
     async with Cluster(partitions=True) as cluster:
         mover, peer = await connect_to_first(connect, cluster), await connect(cluster.url_of(2))
@@ -114,6 +116,7 @@ async def test_move_keeps_the_order_of_sent_messages_if_the_old_route_is_slower(
         assert await received(heard, sent) == sent
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("slow_route", [(1, 2), (2, 0), (2, 1)], ids=["subscriptions", "old messages", "new messages"])
 async def test_move_keeps_received_messages_if_a_route_is_slow(slow_route, connect, monkeypatch):
     async with Cluster(partitions=True) as cluster:

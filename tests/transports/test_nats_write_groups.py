@@ -370,7 +370,7 @@ async def test_publishes_are_grouped_in_the_log_of_an_earlier_release(
     assert len({each.body for each in await contents(earlier, log.name)}) == 121
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_grouped_events_of_a_member_at_a_site_reach_the_hub_once_and_in_order(tmp_path: Path) -> None:
     async with SiteNetwork(tmp_path, secure=True) as network, network.node("north", "shop") as shop:
         await shop.publish(Note(number=0), durable=True)

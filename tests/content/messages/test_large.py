@@ -130,7 +130,7 @@ class Bidder(Agent):
         return 1.0
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 async def test_a_large_job_is_done_by_the_best_bidder(url: str, tmp_path: Path) -> None:
     async with Node(url, agents=[Bidder()], content=tmp_path / "a"), Node(url, content=tmp_path / "b") as node:
         done = await node.delegate(BytesValue(value=LARGE), BytesValue, deadline_s=30, bid_window_s=10)

@@ -99,7 +99,7 @@ def run(program: str, *given: object) -> None:
     assert ran.returncode == 0, ran.stdout + ran.stderr
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize("part", range(4))
 def test_process_killed_at_any_point_loses_and_leaves_nothing(part: int) -> None:
     run(ONE, part, 4, 100)

@@ -44,6 +44,7 @@ async def test_exactly_as_many_calls_are_made_as_the_budget_has(server: NatsServ
     assert row == ["b", "spender", "agent", "-", "100", "100", "0", "calls", "-"]
 
 
+@pytest.mark.extended
 async def test_a_reservation_explains_each_call_that_a_kill_has_prevented(server: NatsServer, tmp_path: Path) -> None:
     made = calls_made(server, "killed", tmp_path, "kill")
     (told,) = (await agentbus("budget", "ls", "--json", "--url", server.url, "--realm", "killed")).objects

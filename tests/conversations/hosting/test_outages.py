@@ -55,6 +55,7 @@ def graph(pay, wants_tool):
     return nodes.add_conditional_edges("model", route).compile()
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("build", [pydantic_agent, graph])
 @pytest.mark.parametrize("payments_before", [0, 1])
 @pytest.mark.parametrize("has_history", [False, True])

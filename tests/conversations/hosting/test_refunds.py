@@ -186,6 +186,7 @@ def simulate(form, scenario):
     Simulation(seed=1).run(run)
 
 
+@pytest.mark.sampled(2)
 @every_form
 @pytest.mark.parametrize("session", ["anna", ""])
 def test_interrupted_call_keeps_its_key_and_its_approval(form, session):
@@ -204,6 +205,7 @@ def test_interrupted_call_keeps_its_key_and_its_approval(form, session):
     simulate(form, scenario)
 
 
+@pytest.mark.sampled(1)
 @every_form
 def test_parked_turn_makes_each_of_two_equal_calls_once(form, monkeypatch):
     async def scenario(world):
@@ -218,6 +220,7 @@ def test_parked_turn_makes_each_of_two_equal_calls_once(form, monkeypatch):
     simulate(form, scenario)
 
 
+@pytest.mark.sampled(2)
 @every_form
 @pytest.mark.parametrize("between", ["nothing", "no session", "another message"])
 def test_retry_reopens_a_turn_whose_model_failed_after_the_payment(form, between):

@@ -183,6 +183,7 @@ async def test_process_that_continues_a_turn_has_the_image_of_its_question(by_ci
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("viewer", [Viewer, LastingViewer])
 async def test_only_readers_may_attach_content_and_only_the_agent_reads_its_copy(viewer, tmp_path):
     world = World(tmp_path)

@@ -52,6 +52,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NatsServer]:
     running.stop(kill=True)
 
 
+@pytest.mark.extended
 async def test_sessions_are_listed_shown_and_deleted(server: NatsServer) -> None:
     clerk = Clerk()
 

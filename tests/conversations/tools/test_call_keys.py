@@ -361,6 +361,6 @@ async def retried_through_faults(sim: Simulation) -> None:
     assert len(await read_session(web, "assistant", "bert")) == 8
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_retried_question_has_each_effect_once_through_faults() -> None:
     explore(retried_through_faults, runs=8)

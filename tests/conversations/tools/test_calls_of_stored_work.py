@@ -253,6 +253,7 @@ async def test_error_in_the_session_does_not_excuse_a_call(sim):
     assert "makes a new call" in error
 
 
+@pytest.mark.extended
 @simulated
 async def test_repeated_call_without_a_message_has_the_same_ids(sim):
     class Night(Agent):

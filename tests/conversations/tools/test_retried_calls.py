@@ -118,6 +118,7 @@ def test_only_equal_calls_after_an_unknown_outcome_share_a_key(form, crash_at_ca
 FORMS = ["local", "remote", "live", "live remote"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize(
     ("error", "paid"), [(TimeoutError, "a"), (KeyError, "a"), (Refused, "aa"), (http_error(402), "aa")]

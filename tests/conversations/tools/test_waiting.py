@@ -137,6 +137,7 @@ def test_each_of_two_approvals_is_reported(remote):
     assert outcome("twice", remote=remote, questions=2) == "refunded and refunded"
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("approve", [False, True])
 @pytest.mark.parametrize("how", ["stream", "durable", "whole"])
 def test_the_clock_of_a_tool_goes_on_with_the_time_that_was_left(how, approve):

@@ -21,7 +21,7 @@ def nothing_is_left(home: Path) -> None:
     assert list((home / "tmp").iterdir()) == [], "its folder is gone"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_learners_teach_one_another_though_one_is_killed(tmp_path: Path) -> None:
     code = "import sys; from agentbus.cli import main; sys.exit(main(sys.argv[1:]))"
     done = command(code, "demo", "learn", "--agents", "3", "--rounds", "20", "--pace", "20", "--json", home=tmp_path)

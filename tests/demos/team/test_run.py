@@ -25,7 +25,7 @@ def no_server_of_the_users(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("OPENAI_BASE_URL", raising=False)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_team_does_its_task_though_two_workers_are_killed(tmp_path: Path) -> None:
     done = command(CODE, "demo", "team", "--pace", "100", "--json", home=tmp_path)
     assert done.returncode == 0, done.stderr

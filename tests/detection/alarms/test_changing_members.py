@@ -14,6 +14,7 @@ from .test_incidents import Fleet
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "names",
     ["z0 z1 z2 z3 z4 z5 z6 z7 z8 z9", "9 8 7 6 5 4 3 2 1 0", "0 1 2 3 4 5 6 7 8 9"],

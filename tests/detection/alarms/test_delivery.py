@@ -29,6 +29,7 @@ async def start(sim, nodes):
     return fleet
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("has_storage", [True, False])
 async def test_each_report_arrives_once_on_a_real_server(tmp_path, has_storage):
     def node(name, *agents):

@@ -28,7 +28,7 @@ def test_a_deployment_does_not_delay_a_report(names):
     assert 0 < Simulation(seed=1).run(partial(delay_s, NAMES[names], True)) < 7.5
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize(("joining", "leaving"), [("210", ""), ("", "ab"), ("xy", "bc")])
 def test_a_deployment_does_not_reopen_an_incident(joining, leaving):
     async def run(sim):
@@ -45,6 +45,7 @@ def test_a_deployment_does_not_reopen_an_incident(joining, leaving):
     Simulation(seed=1).run(run)
 
 
+@pytest.mark.extended
 def test_a_node_that_keeps_crashing_under_new_names_is_no_failed_majority():
     async def run(sim):
         await (fleet := Fleet()).start(sim)

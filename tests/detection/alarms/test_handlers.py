@@ -277,7 +277,7 @@ def test_a_failover_is_no_incident():
     simulate(run)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_the_dashboard_names_the_agent_and_the_handler(tmp_path):
     class Poller(Agent):
         @every(0.1, stuck_after_s=1.0)

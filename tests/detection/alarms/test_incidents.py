@@ -183,7 +183,7 @@ SCENARIOS = [
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_incidents(scenario, monkeypatch):
     async def run(sim):

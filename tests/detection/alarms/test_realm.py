@@ -48,7 +48,7 @@ asyncio.run(main())
 """
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_an_incident_is_posted_when_it_starts_grows_and_ends(tmp_path, monkeypatch):
     realm = create(tmp_path / "realm", Layout(realm="shop"), now_s=int(time.time()), servers=3, ports=free_ports(6))
 
@@ -153,7 +153,7 @@ async def test_a_worse_deviation_is_posted_with_its_value(tmp_path):
     assert posted() == [text.format(36), text.format(1)]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_dead_node_causes_one_post(tmp_path):
     metrics, alarms, server = ("cpu", "disk", "rate"), Alarms(), NatsServer(tmp_path).start()
     alarms.watch(METRIC, detector=Flag(), silent_s=inf)

@@ -66,6 +66,7 @@ def test_a_bad_release_starts_an_incident_and_its_rollback_ends_it(level):
     Simulation().run(run)
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("normal", "faulty", "has_witness", "detector"),
     [

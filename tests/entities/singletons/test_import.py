@@ -119,6 +119,7 @@ def test_position_ahead_of_a_restored_log_skips_no_new_event():
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("writes", range(5))
 def test_interrupted_import_of_a_large_state_is_repeated(monkeypatch, writes):
     numbers = [2**60] * 150_000

@@ -183,7 +183,7 @@ async def test_singleton_beside_a_busy_agent_has_its_own_ids_on_nats():
 # -- entities ----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("trouble", "crash"), [("outage", False), ("hang", False), ("hang", True)])
 @pytest.mark.parametrize("kind", ["agent", "checkpointed", "singleton"])
 def test_entity_is_refused_until_the_agent_has_finished_its_events(kind, trouble, crash):

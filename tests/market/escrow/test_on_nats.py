@@ -65,7 +65,7 @@ async def fund(bank: Node, client: EscrowClient, name: str, amount: int = 1_000)
     await EscrowClient(bank).transfer(f"fund-{name}", ISSUER, name, amount)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_writer_that_is_stopped_and_continued_and_one_that_is_killed(server: NatsServer) -> None:
     async with AsyncExitStack() as stack:
         processes = {name: await stack.enter_async_context(host(server.url, name)) for name in ("one", "two")}

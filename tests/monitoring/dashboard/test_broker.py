@@ -164,7 +164,7 @@ async def test_a_singleton_has_its_own_backlog_and_not_that_of_its_old_consumer(
             await view(page, "problems", lambda v: not v["problems"] and v["complete"])
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_stopped_subscriber_is_posted_and_exported_and_so_is_its_end(server, tmp_path):
     limits, books = StreamLimits(max_messages=20, drop_unfinished=True), Books()
     async with (
@@ -244,7 +244,7 @@ async def test_a_full_bucket_of_a_checkpointed_agent_is_named_in_the_remedy(serv
         assert "--max-bytes totals=SIZE" in problems(found)["entity_storage/totals"]["remedy"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_dead_server_and_a_stream_with_one_replica_are_problems(tmp_path):
     async with Cluster() as cluster, Node(cluster.url, realm="shop", durable=StreamLimits(replicas=1)) as till:
         await sell(till, 1, timeout_s=60)
@@ -259,7 +259,7 @@ async def test_a_dead_server_and_a_stream_with_one_replica_are_problems(tmp_path
             await view(page, "problems", lambda v: list(cards(v)) == ["unavailable/cluster"])
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_an_expired_identity_is_the_cause_of_a_vanished_node(tmp_path):
     realm = create(tmp_path / "realm", Layout(realm="shop"), now_s=int(time.time()), ports=free_ports(1))
 
@@ -289,7 +289,7 @@ async def test_an_expired_identity_is_the_cause_of_a_vanished_node(tmp_path):
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_the_observer_says_what_a_role_cannot_see(tmp_path):
     async with secured(tmp_path, Layout(realm="shop")) as realm:
         ended = await agentbus("ps", "--identity", str(realm.identity("watcher", [], role="observer")))
@@ -302,7 +302,7 @@ async def test_the_observer_says_what_a_role_cannot_see(tmp_path):
         assert (await remove_durable_name("books", *link)).objects[0]["waiting"] == 2
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_durable_lists_names_and_deletes_one_after_asking(server):
     link, books = ("--url", server.url, "--realm", "shop"), Books()
     async with Node(server.url, realm="shop", name="office", agents=[books, Totals()]) as node:

@@ -46,7 +46,7 @@ async def test_stopped_entity_shows_its_backlog_and_then_that_it_fills_the_log(s
         await problem(page, "at_risk/entity/tabs")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_full_bucket_is_reported_with_a_remedy_that_works(server, tmp_path):
     class Small(Tabs):
         max_bytes = 1 << 20

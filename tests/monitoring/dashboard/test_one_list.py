@@ -132,7 +132,7 @@ async def test_problems_of_a_disk_name_the_host_of_its_server(tmp_path):
     }
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_machine_reports_its_filling_disk_and_its_damage_until_they_end(tmp_path, monkeypatch):
     async with Fleet(tmp_path) as fleet, webhook() as (url, posts):
         await fleet.start()

@@ -20,6 +20,7 @@ COMMAND = ("dashboard", "--url", "memory://secrets", "--port", "0")
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("options", [(), ("--show-token",), ("--json",)])
 async def test_token_reaches_a_pipe_only_on_request(tmp_path, options):
     async with running(*COMMAND, *options, env=environment(AGENTBUS_HOME=str(tmp_path))) as process:

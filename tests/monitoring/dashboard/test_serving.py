@@ -67,7 +67,7 @@ async def test_an_operator_signs_in_and_acts_through_a_proxy_with_tls(tmp_path, 
         assert (await browser.get("/api/nothing")).json()["error"]["code"] == 404
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_the_command_waits_for_its_broker(tmp_path, monkeypatch):
     monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path))
     broker = NatsServer(tmp_path)

@@ -113,7 +113,7 @@ def test_exit_does_not_wait_for_a_broker_that_is_down(manager, kind):
         manager.run(work, {"shop": Shop(kind, handler).agent()})
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 def test_exit_elsewhere_in_the_program_is_no_failure_of_a_running_handler(manager, kind):
     async def handler(order, ctx):
         if len(manager.codes) < 6:
@@ -123,7 +123,7 @@ def test_exit_elsewhere_in_the_program_is_no_failure_of_a_running_handler(manage
     assert manager.serve(Shop(kind, handler), 1) == ([], 1)
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.extended
 @pytest.mark.parametrize("leave", [in_grandchild, in_task_group])
 def test_exit_in_a_child_task_counts_against_its_own_event_only(manager, kind, leave):
     async def handler(order, ctx):
@@ -139,7 +139,7 @@ def test_exit_in_a_child_task_counts_against_its_own_event_only(manager, kind, l
     assert shop.stops == len(manager.codes) + 1
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 def test_exits_in_the_child_tasks_of_consecutive_events_are_all_counted(manager, kind):
     shop = Shop(kind, lambda order, ctx: in_task(), concurrency=1)
     letters, _ = manager.serve(shop, 2)

@@ -65,7 +65,7 @@ async def test_outage_that_outlasts_the_patience_ends_in_a_dead_letter(sim, kind
 
 
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("orders", "outage_s"), [(40, 10), (100, 120)])
 @simulated
 async def test_outage_delays_no_order_by_more_than_its_own_length(sim, kind, orders, outage_s):

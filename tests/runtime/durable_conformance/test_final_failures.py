@@ -151,6 +151,7 @@ async def test_hook_does_not_run_if_a_retry_succeeds(fleet):
     assert not fleet.calls
 
 
+@pytest.mark.sampled(2)
 @for_each_kind
 async def test_hook_runs_after_repeated_crashes_and_survives_a_crash_of_its_own(fleet):
     async def crash_once(ctx):
@@ -181,6 +182,7 @@ async def test_handler_never_runs_again_once_its_hook_has_started(fleet):
         await fleet.retry()
 
 
+@pytest.mark.sampled(2)
 @for_each_kind
 async def test_hook_that_always_crashes_gets_five_attempts(fleet):
     fleet.hook = lambda ctx: fleet.crash(ctx.node)
@@ -205,6 +207,7 @@ async def test_hook_with_a_bug_is_listed_beside_the_error_of_the_work(fleet):
     assert await fleet.wait(lambda: fleet.done, 60)
 
 
+@pytest.mark.sampled(2)
 @for_each_kind
 async def test_hook_waits_out_an_outage_with_one_key(fleet):
     async def refund(ctx):

@@ -31,6 +31,7 @@ async def undoing(ctx, run):
         raise
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("kind", STORED + NESTED)
 @pytest.mark.parametrize(("option", "texts"), [("recorded", ["run 1", "done"]), ("as_new", ["run 1", "run 4", "done"])])
 def test_differing_work_stops_again_until_an_operator_decides(kind, option, texts):

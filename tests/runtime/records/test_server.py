@@ -21,6 +21,7 @@ from .shop import Books, Order, Task, publish, request, worker
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("call", ["request", "publish"])
 async def test_record_outlives_a_process_that_is_killed_as_its_message_leaves(call, tmp_path, monkeypatch):
     monkeypatch.setattr(_recorded_attempt, "WAIT_S", 0.1)

@@ -97,6 +97,7 @@ def test_save_in_a_durable_handler_commits_its_event(then):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("base", "how", "max_deliver"),
     [
@@ -191,7 +192,7 @@ def test_dead_letter_that_is_sent_back_counts_once():
     Simulation().run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_backlog_beyond_the_read_ahead_is_reported_and_handled_in_order(monkeypatch):
     monkeypatch.setattr(_machine, "READ_AHEAD_BYTES", 100_000)
 

@@ -31,6 +31,7 @@ async def test_backlog_keeps_its_order_beyond_the_read_ahead_and_around_a_large_
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("signed", [False, pytest.param(True, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("seed", range(4))
 def test_order_survives_crashes_stops_and_broker_outages(seed, signed, little_room):

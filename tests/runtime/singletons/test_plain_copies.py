@@ -23,6 +23,7 @@ def test_events_survive_a_crash():
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("mailbox", [1, 2, 10, 256])
 def test_small_mailbox_does_not_stop_deliveries(mailbox):
     class Narrow(PlainTill):

@@ -73,6 +73,7 @@ async def test_identity_with_many_long_names_connects(fleet):
         assert [*node.cells] == LONG_NAMES[:1]
 
 
+@pytest.mark.extended
 async def test_identity_that_is_too_long_for_an_older_server_names_the_setting(tmp_path, monkeypatch):
     monkeypatch.setattr(_server_config, "_CONTROL_LINE_BYTES", 4096)
     realm = create(tmp_path / "realm", Layout(realm="plant"), now_s=now(), ports=[free_port()])

@@ -20,6 +20,7 @@ from tests.cli.commands import agentbus
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.extended
 async def test_enrolment_survives_one_lost_machine_and_renewal_survives_two(tmp_path):
     async with Fleet(tmp_path, servers=3) as fleet:
         await fleet.start()
@@ -42,6 +43,7 @@ async def test_enrolment_survives_one_lost_machine_and_renewal_survives_two(tmp_
         await eventually(fleet.register, has_renewal)
 
 
+@pytest.mark.extended
 async def test_machine_restarts_its_server_and_a_changed_file_locks_out_a_stolen_machine(tmp_path):
     async def peers(server):
         (settings,) = await ask_servers(fleet.realm, ["$SYS.REQ.SERVER.PING.VARZ"], now(), 5.0)

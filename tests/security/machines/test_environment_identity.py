@@ -144,7 +144,7 @@ async def test_invalid_variable_is_an_error_unless_a_broker_is_given(monkeypatch
     assert Node().transport.url == "memory://set"
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize("words", [("app.py",), ("-m", "agentbus", "run", "app:Shop")])
 async def test_program_and_its_second_node_join(fleet, tmp_path, home, words):
     (tmp_path / "app.py").write_text(PROGRAM)
@@ -167,6 +167,7 @@ async def gateway_token(fleet, tmp_path):
     return json.loads(ended.out)["join_token"], {"Authorization": f"Bearer {key}"}
 
 
+@pytest.mark.extended
 async def test_gateway_enrolls_for_its_clients(fleet, gateway_token, monkeypatch, tmp_path, home):
     (token, headers), port = gateway_token, free_port()
     make = partial(Gateway, ["shop"], clients=tmp_path / "clients.toml", port=port)
@@ -219,6 +220,7 @@ run(Agent(), name="web", healing=True)
 """
 
 
+@pytest.mark.extended
 async def test_restarted_program_keeps_its_numbered_identity(fleet, tmp_path, home):
     (tmp_path / "app.py").write_text(RESTARTING)
     token = fleet.token()

@@ -40,7 +40,7 @@ def edit(fleet, number, change):
     replace(machine, files=files).save(fleet.file(number))
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize("cause", ["stop", "changed file"])
 async def test_server_exits_when_its_client_has_moved(cause, fleet, monkeypatch):
     monkeypatch.setattr(_ordered_consumer.OrderedConsumer, "_check", lambda *_, **__: None)  # ignore silence

@@ -175,7 +175,7 @@ async def survey(fleet):
         return await ClusterSurvey.read(system, "plant", names)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_cluster_grows_and_an_interrupted_retirement_is_continued(tmp_path):
     class Interrupted(Exception):
         pass

@@ -101,7 +101,7 @@ async def until_repaired(fleet, number, times):
     await until(lambda: sum(each.read_bytes().count(b"x" * 2000) for each in blocks_of(fleet.data(number), LOG)) == 40)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 async def test_machine_repairs_a_lost_file_and_a_bit_that_flips_while_it_runs(cluster, monkeypatch):
     await stop_with_snapshots(cluster, 3)
@@ -135,7 +135,7 @@ async def until_refused(cluster, number, streams, why):
         await retry(check, AgentBusError, 0.2, only_if=lambda error: why not in str(error))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 async def test_two_damaged_servers_keep_their_stores_even_if_one_is_allowed_to_run(cluster, monkeypatch):
     monkeypatch.setattr(_store_repair, "REPORT_S", 0.0)
@@ -158,7 +158,7 @@ async def test_two_damaged_servers_keep_their_stores_even_if_one_is_allowed_to_r
     assert contents(cluster.data(3) / "jetstream/jetstream") == before
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 async def test_server_with_a_torn_block_and_the_last_copy_of_events_stays_stopped(cluster, monkeypatch):
     monkeypatch.setattr(_store_repair, "REPORT_S", 0.0)

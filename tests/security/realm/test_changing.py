@@ -131,7 +131,7 @@ async def started(world: World, worker: Worker, stack: AsyncExitStack) -> Node:
             continue  # an attempt takes seconds
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_one_server_becomes_three_with_all_its_data(worlds: Worlds) -> None:
     world = worlds(buckets={"plans": ("{agent}.>",)})
     first = Worker()

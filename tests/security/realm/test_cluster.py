@@ -15,6 +15,7 @@ from tests.transports.nats_world import until
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.extended
 async def test_durable_work_survives_a_server_and_a_renewal(worlds: Worlds) -> None:
     world = worlds(servers=3)
     worker = Worker()

@@ -144,7 +144,7 @@ async def get(cid: str, path: Path, identity: Path) -> tuple[int, str]:
     return process.returncode or 0, said.decode()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_member_of_a_group_needs_its_identity_alone_to_read(world: World, tmp_path: Path) -> None:
     held = {name: world.credentials(name) for name in ("boss", "anna", "bert", "eve")}
     for name in ("bert", "eve"):

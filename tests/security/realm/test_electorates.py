@@ -127,7 +127,7 @@ async def test_a_probation_ends_on_all_members_alike(worlds: Worlds) -> None:
         assert members[0].electorate.signed == members[1].electorate.signed
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_an_enroller_that_is_killed_at_any_time_forks_nothing(world: World) -> None:
     """As a process of its own, killed with SIGKILL while it issues."""
     member = world.identity("member")

@@ -28,7 +28,7 @@ async def test_a_limited_member_is_advised_to_use_an_operator(world, tmp_path):
         assert ".:" not in text
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_the_restored_data_of_a_removed_entity_is_explained_and_can_be_deleted(world, tmp_path):
     async def run(*words, fails=False):
         ended = await agentbus(*words)

@@ -162,6 +162,7 @@ async def test_doctor_reports_a_server_without_client_pings(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("names", [("payments", "refunds"), ("*",), ()])
 async def test_the_remedy_for_an_expiring_approver_keeps_the_approval_names(tmp_path, names):
     realm, made_s = aged_realm(tmp_path, 1)

@@ -229,7 +229,7 @@ async def test_rotate_names_all_valid_identities_but_only_the_latest_expired_ide
     assert "gone-3, gone-2, and 2 more." in ended.err
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_doctor_lists_the_nodes_that_are_behind(world):
     async with world.enroller():
         world.credentials("stopped", "approver")

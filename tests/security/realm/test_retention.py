@@ -68,6 +68,7 @@ async def test_enroller_gives_handlers_room_in_a_log_that_was_filled_beyond_the_
         assert (await shop.transport.stream_state(LOG)).lent == 1.25
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("servers", "reader"),
     [

@@ -44,6 +44,7 @@ async def test_first_node_of_an_offline_site_migrates_only_that_site(tmp_path):
         assert (await is_migrated(network, "north"), await is_migrated(network, "hub")) == (True, False)
 
 
+@pytest.mark.extended
 async def test_offline_site_with_identities_works_and_is_migrated_when_its_uplink_returns(tmp_path):
     async with SiteNetwork(tmp_path, secure=True, realm="plant") as network:
         await network.enroller.stop()

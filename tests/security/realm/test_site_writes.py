@@ -15,7 +15,7 @@ OWN, RESERVED = (f"$KV.plant_checkpoints.{agent}.state" for agent in ("greeter",
 INPUT = "plant.shard.press.in.0"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_write_from_a_site_is_stored_once_or_refused_at_once(tmp_path):
     sites, options = ("north", "south"), ("--job", "press")
     async with SiteNetwork(tmp_path, sites, secure=True, realm="plant", realm_options=options) as network:

@@ -86,6 +86,7 @@ def gateway(network):
     return PatientNode(network.url("hub"), identity=Identity.load(network.folder / "web.id"))
 
 
+@pytest.mark.extended
 async def test_messages_of_work_that_has_waited_have_its_user(tmp_path, monkeypatch):
     monkeypatch.setattr("agentbus.messaging._encoding._user_statements.LIFETIME_S", LIFETIME_S)
     monkeypatch.setattr("agentbus.messaging._encoding._user_statements.WAITED_S", 1.0)

@@ -59,8 +59,7 @@ async def harm_in(world, rollups=()):
         return await run_matrix(shop, desk)
 
 
-@pytest.mark.slow
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize("servers", [1, 3])
 async def test_matrix_changes_no_record_of_another_member(worlds, servers):
     world = worlds(servers=servers, jobs=("press", "mill"), escrows=("bank",), entities=("till",))
@@ -112,7 +111,7 @@ async def test_matrix_with_a_site_changes_no_record_of_another_member(tmp_path):
             assert await run_matrix(shop, hub) == set()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_doctor_reports_rollups_until_an_enroller_starts(world, tmp_path):
     async def reported(*words):
         return {
@@ -134,7 +133,7 @@ async def test_doctor_reports_rollups_until_an_enroller_starts(world, tmp_path):
         assert "allow_msg_schedules" in remedies[history]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_an_older_site_loses_its_rollups_and_doctor_names_its_credentials(tmp_path, monkeypatch):
     def older_links(realm, site, current=_site_folders.link_permissions):
         links = current(realm, site)

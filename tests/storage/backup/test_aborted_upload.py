@@ -25,7 +25,7 @@ def interrupt_after_a_chunk(_name, _size):
     yield advance
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "few", [pytest.param(100, id="one replica"), pytest.param(2, id="two replicas", marks=pytest.mark.extended)]

@@ -101,6 +101,7 @@ async def test_check_needs_a_whole_file_and_its_keys_but_no_server(agentbus, fil
         assert (ended.status, error in ended.err) == (1, True), ended.err
 
 
+@pytest.mark.extended
 async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, new, realm, file, tmp_path, monkeypatch):
     class Auditor(Agent):
         """Unlike the till, it has its position in consumers."""
@@ -169,6 +170,7 @@ async def test_bucket_that_an_enroller_adds_after_a_restore_uses_no_lost_revisio
             assert await (await Bucket.open(node, "seats")).put("a", b"Alan") > lost
 
 
+@pytest.mark.extended
 async def test_a_secure_realm_is_restored_after_a_kill_with_its_revocations_and_no_open_access(
     agentbus, tmp_path, file
 ):
@@ -290,6 +292,7 @@ async def test_machines_are_restored_by_the_guide_and_a_used_token_stays_used(ag
         )
 
 
+@pytest.mark.extended
 async def test_a_restored_hub_and_its_site_exchange_new_events_and_repeat_none(tmp_path, file):
     async with copying(tmp_path) as network:
         at_hub, at_site = PlainTill(), PlainTill()

@@ -60,6 +60,7 @@ async def test_backup_whose_check_fails_does_not_replace_the_last_one(new, realm
     assert file.read_bytes() == good
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 async def test_backup_refuses_a_damaged_leader_and_works_when_that_server_is_down(tmp_path, new, realm, file):
     async with Cluster(3, folder=tmp_path) as cluster, connected(cluster.url_of(0)) as transport:

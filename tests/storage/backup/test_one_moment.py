@@ -77,6 +77,7 @@ def after_each_snapshot(monkeypatch, act):
     monkeypatch.setattr(_saving, "_save_with_retries", save_and_act)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("other", [Bank, Vault, OwnVault])
 async def test_transfers_in_both_directions_during_a_backup_are_restored_whole(
     old, new, realm, file, monkeypatch, other

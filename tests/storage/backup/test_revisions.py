@@ -133,6 +133,7 @@ async def token_of_next_holder(url, realm, kind):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("kind", "is_in_backup"), [(Till, True), (Till, False), (OwnTill, True)])
 async def test_fencing_token_exceeds_the_tokens_that_a_restore_has_lost(old, new, realm, file, kind, is_in_backup):
     async with connected(old.url) as transport:

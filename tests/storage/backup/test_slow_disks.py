@@ -33,7 +33,7 @@ async def saved_log(url, realm, file, bodies):
     return name
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.extended
 @pytest.mark.parametrize("servers", [1, 3])
 def test_restore_does_not_stall_and_survives_a_crash_of_all_servers(old, realm, file, tmp_path, servers):
     async def scenario():

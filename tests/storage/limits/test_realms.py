@@ -90,6 +90,7 @@ async def test_the_metrics_and_the_dashboard_show_what_waits(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("place", ["step", "middleware"])
 def test_generated_faults_lose_no_turn_and_cause_no_excess(place):
     async def scenario(sim):

@@ -115,7 +115,7 @@ def test_turns_need_no_consumer_and_reach_at_most_one_other_host(signed, durable
     assert max(map(len, nodes.values())) == 2
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("signed", [False, True])
 def test_caller_of_a_parked_turn_needs_no_consumer(signed, watches):
     runs = []

@@ -357,6 +357,7 @@ def test_wrong_rank_fails_at_import(options, remedy):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @signing
 def test_every_turn_ends_under_faults(signed):
     async def scenario(sim):

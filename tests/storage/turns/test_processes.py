@@ -42,7 +42,7 @@ async def selling(url: str, path: Path) -> AsyncGenerator[Process]:
         await process.wait()
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_another_process_continues_after_a_kill(server: NatsServer, tmp_path: Path) -> None:
     done = tmp_path / "done"
     async with Node(server.url, name="buyer") as buyer:
@@ -59,7 +59,7 @@ async def test_another_process_continues_after_a_kill(server: NatsServer, tmp_pa
     assert done.read_text().splitlines() == ["boat: reserve", "boat: pay", "boat: pay", "boat: send"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_caller_that_stays_reads_on_after_a_kill(server: NatsServer, tmp_path: Path) -> None:
     done = tmp_path / "done"
     async with (

@@ -69,6 +69,7 @@ async def click(sim, agent):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("signed", [False, True])
 @pytest.mark.parametrize("count", [2, 3], ids=["the turn ends in between", "the turn waits for more"])
 @pytest.mark.parametrize("sender", [subscriber, entity, workflow, step])

@@ -77,7 +77,7 @@ async def test_small_log_keeps_a_signal_until_it_is_received(sim):
     assert await texts(turn) == ["yes", "later"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @simulated
 async def test_unread_signal_does_not_hold_the_signals_of_other_turns(sim):
     web, waiting = await started(sim, kind := reviewer(receiving()), durable=SMALL)

@@ -454,6 +454,7 @@ async def early_late_and_repeated_signals(sim):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("runs", "signed"), [(3, False), (3, True), pytest.param(1000, False, marks=pytest.mark.extended)]
 )

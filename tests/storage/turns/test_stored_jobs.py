@@ -154,7 +154,7 @@ async def test_job_that_has_waited_in_the_log_past_its_deadline_is_not_offered(s
     assert (keys, sim.now() < 210) == ([], True)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @simulated
 async def test_job_above_its_value_is_listed_after_a_day(sim):
     job = await submitted(sim, office(value=5), dear=Worker(keys := [], 9.0))

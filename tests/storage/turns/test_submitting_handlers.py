@@ -199,6 +199,7 @@ async def test_parent_is_woken_when_its_child_is_cancelled(sim):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("signed", [False, True])
 def test_parent_and_child_run_once_under_any_fault(signed):
     async def scenario(sim):

@@ -54,6 +54,7 @@ async def test_promise(check: Check, shared_server: NatsServer) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("check", CHECKS, ids=str)
 def test_promise_on_uvloop(check: Check, shared_server: NatsServer) -> None:
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
