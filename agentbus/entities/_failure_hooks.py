@@ -30,6 +30,7 @@ class _PersistentRecords:
         self._records = records
         self._persist = transactions.persist
         self.record = records.record
+        self.predecessors = records.predecessors
 
     async def save(self, record: CallRecord) -> None:
         await self._persist(partial(self._records.save, record))

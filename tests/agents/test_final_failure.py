@@ -365,6 +365,35 @@ def test_hooks_of_all_methods_for_one_event_run_with_their_own_keys():
     Simulation().run(scenario)
 
 
+def test_hook_of_an_entity_sends_a_request():
+    refunds = []
+
+    class Bank(Agent):
+        @rpc(Refunded, Status)
+        async def refund(self, refunded, ctx):
+            refunds.append(refunded.id)
+            return Status()
+
+    class Orders(Entity):
+        state = Status
+
+        @on(Order, key="id")
+        async def ship(self, order, ctx):
+            await fail()
+
+        @on_final_failure(ship)
+        async def refund(self, failed, ctx):
+            await ctx.request(Refunded(id=ctx.key), Status, to="bank")
+
+    async def scenario(sim):
+        node = await sim.node("host", agents=[Bank(), Orders()])
+        await node.publish(Order(id="A"), durable=True)
+        await sim.sleep(10)
+        assert refunds == ["A"]
+
+    Simulation().run(scenario)
+
+
 def test_hook_that_waits_out_an_outage_does_not_hold_up_other_events():
     handled = []
 
