@@ -22,8 +22,8 @@ Where to look:
 * Does a repeated request join or reopen a turn? `_reopening` decides, and `_turn_receipts` acts.
 * May a cancelled or ended run of a turn start a step, and when does a stop hand a turn over? See `_step_runner` and
   `_waiting`.
-* How does a turn sleep, or wait for a turn of its own method? `_sleeping` stores the due times, and `_recursive_turns`
-  adds slots.
+* How does a turn sleep, or wait for a turn of its own method? `_sleeping` stores the due times, `_call_sites` tells
+  sleeps apart, and `_recursive_turns` adds slots.
 * What has happened to a turn or a key? `_timeline` reads a turn, `_timeline_entries` converts its journal,
   `entities/_timeline` reads a key, and `_inspection/_timelines` finds an id.
 * Which failed turns are listed, and how does an operator retry them? `_failure_rules` decides, `_failed_turns` stores

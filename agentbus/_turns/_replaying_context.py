@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Mapping, Sequence
 from contextlib import AbstractContextManager, aclosing, contextmanager
 from functools import partial
@@ -13,7 +14,7 @@ from google.protobuf.message import Message
 from .. import _upward as upward
 from ..agents._attempts import AutomaticIds, CallKey, current_call
 from ..agents._cross_thread_calls import in_loop
-from ..agents._handler_context import Context
+from ..agents._handler_context import Context, sleep_duration_s
 from ..agents._repetition._recorded_attempt import RecordedAttempt
 from ..agents._repetition._running import key_was_read
 from ..agents._send_argument_validation import is_number
@@ -21,6 +22,7 @@ from ..agents._turn_middleware import MiddlewareCall
 from ..errors import AgentBusError, ConfigurationError
 from ..messaging._encoding._idempotency import Attempt, WorkOrigin, turn_origin
 from ..messaging._encoding._serialization import Cause
+from ._call_sites import CallSite
 from ._codec import TurnAsked, encode_outcome
 from ._direct_messages import DirectMessages, HandlerIds
 from ._end_notices import end_notice_step
@@ -330,8 +332,12 @@ class TurnContext(JournaledContext):
         # The turn's id may be reused once the journal is gone. The id of the event is never reused.
         return f"{super().message_id} {step.name} {step.number}"
 
-    async def _sleep(self, seconds: float) -> None:
-        await in_loop(self._port(), partial(self._sleeps.sleep, seconds))
+    def sleep(self, seconds: float) -> Coroutine[Any, Any, None]:  # pyright: ignore[reportIncompatibleMethodOverride]
+        """See `Context.sleep`. The place of the call is read at once, because another task may await the sleep."""
+        return self._sleep(sleep_duration_s(seconds), CallSite(sys._getframe(1)))  # pyright: ignore[reportPrivateUsage]
+
+    async def _sleep(self, seconds: float, site: CallSite) -> None:
+        await in_loop(self._port(), partial(self._sleeps.sleep, seconds, self.clock() + seconds, site))
 
     def receive[S: Message](  # pyright: ignore[reportIncompatibleMethodOverride]
         self, kind: type[S], *, timeout_s: float | None = None, sender: str | None = None

@@ -66,6 +66,7 @@ class StepMatcher:
         # The positions in the journal up to which the scope's own task has repeated the calls, and their outcomes.
         self._called_until: float = -1
         self._ended_until: float = -1
+        self.own_position: float = -1  # of the latest step that this task has called; infinite after a new step
         recorded = (self._replay.calls_by_scope.get(path, {}) for path in (*self._earlier_paths, self._path))
         names = {call.own_name for calls in recorded for call in calls.values()}
         self._awaited = {call.step: call for name in names for call in self._records(name) if _must_be_repeated(call)}
@@ -146,6 +147,7 @@ class StepMatcher:
             self._borrowed.append((recorded, found.call))
         if found.call.is_direct:
             self.passed(recorded.step)
+            self.own_position = max(self.own_position, self._replay.called_at[recorded.step])
         found.is_recorded = True
         if self._is_own(recorded):
             found.call = recorded
@@ -209,6 +211,8 @@ class StepMatcher:
 
     def add(self, found: Match) -> None:
         """Give a call a new step."""
+        if found.call.is_direct:
+            self.own_position = inf
         if (step := self._free_step(found)) != found.call.step:
             found.call = replace(found.call, step=step)
         if self._failed and not self._replay.has_finished(step) and (failed := self._retried_call(found)) is not None:

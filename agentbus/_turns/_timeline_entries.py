@@ -123,7 +123,7 @@ class JournalTimeline:
 
     def _read_sleep(self, step: StepId, outcome: bytes, time_s: float) -> None:
         if (times := decode_outcome(outcome, "a sleep")) is not None:
-            seconds, due_s = times
+            seconds, due_s, *_ = times
             sleep = TimelineEntry(time_s=time_s, kind="sleep", name=f"{seconds:g} s", status="waiting", due_s=due_s)
             self._open[step] = self._add(sleep)
         elif (start := StepId(step.name.removesuffix(", ended"), step.number)) in self._open:

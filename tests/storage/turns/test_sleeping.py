@@ -1,6 +1,7 @@
 """`ctx.sleep` keeps its due time, and frees the slot of its turn."""
 
 import asyncio
+import runpy
 from contextlib import suppress
 from datetime import timedelta
 from math import inf, nan
@@ -8,6 +9,7 @@ from math import inf, nan
 import pytest
 
 from agentbus import Agent, AgentBusError, Message, rpc
+from agentbus._turns._call_sites import CallSite
 from agentbus.errors import ConfigurationError, Refused
 from agentbus.testing import Simulation
 from harness.realm_servers import World
@@ -342,3 +344,144 @@ async def test_error_of_another_task_does_not_restart_a_sleep(sim):
     bank = Bank(ann=[Refused("closed")])
     node = await sim.node("host", agents=[planner(work)])
     assert await result(node, await start(node)) == "10"
+
+
+async def sleep_until(ctx, due_s):
+    if ctx.clock() < due_s:
+        await ctx.sleep(due_s - ctx.clock())
+
+
+async def skipped_in_handler(ctx, began_s):
+    if ctx.clock() < began_s + 70:
+        await ctx.sleep(70)
+    await ctx.sleep(100)
+
+
+async def skipped_before_equal_duration(ctx, began_s):
+    if ctx.clock() < began_s + 85:
+        await ctx.sleep(85)
+    await ctx.sleep(85)
+
+
+async def skipped_before_jitter(ctx, began_s):
+    await sleep_until(ctx, began_s + 70)
+    await ctx.sleep(100 + ctx.rng.random() / 10)
+
+
+async def skipped_in_helper(ctx, began_s):
+    await sleep_until(ctx, began_s + 70)
+    await sleep_until(ctx, began_s + 170)
+
+
+async def skipped_in_task(ctx, began_s):
+    async def nap():
+        if ctx.clock() < began_s + 85:
+            await ctx.sleep(85)
+
+    await asyncio.gather(nap())
+    await ctx.sleep(85)
+
+
+async def skipped_in_fan_out(ctx, began_s):
+    await asyncio.gather(*(sleep_until(ctx, began_s + seconds) for seconds in (70, 120, 170)))
+
+
+async def skipped_in_loop(ctx, began_s):
+    for seconds in 85, 170:
+        if ctx.clock() < began_s + seconds:
+            await ctx.sleep(85)
+        await ctx.step(f"remind {seconds}", str)
+
+
+async def aligned_to_the_clock(ctx, began_s):
+    await ctx.sleep(170 - (ctx.clock() - began_s) % 170)
+
+
+@pytest.mark.parametrize(
+    "work",
+    [
+        skipped_in_handler,
+        skipped_before_equal_duration,
+        skipped_before_jitter,
+        skipped_in_helper,
+        skipped_in_task,
+        skipped_in_fan_out,
+        skipped_in_loop,
+        aligned_to_the_clock,
+    ],
+)
+@simulated
+async def test_sleep_that_depends_on_the_clock_gets_no_other_due_time(sim, work):
+    async def timed(ctx):
+        await work(ctx, await ctx.step("time", ctx.clock))
+
+    node = await sim.node("host", agents=[planner(timed)])
+    assert await result(node, await start(node)) == "170"
+
+
+@simulated
+async def test_random_durations_that_recur_keep_their_own_due_times(sim):
+    async def work(ctx):
+        for _ in range(8):
+            seconds = ctx.rng.choice([2, 3])
+            first_durations.setdefault(await ctx.step("poll", ctx.clock), seconds)
+            await ctx.sleep(seconds)
+
+    first_durations = {}
+    node = await sim.node("host", agents=[planner(work)])
+    assert await result(node, await start(node)) == str(sum(first_durations.values()))
+
+
+JITTER = "await ctx.sleep({} + ctx.rng.random() / 10)".format
+SLEEP = "await ctx.sleep({})".format
+STEP = "await ctx.step('note', str)"
+LOOP = "for _ in range(4): {}; await ctx.step('poll', str)".format
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "seconds"),
+    [
+        pytest.param([SLEEP(40), SLEEP(100)], [SLEEP(100)], 135, id="removed while it waits"),
+        pytest.param([SLEEP(10), JITTER(100)], [JITTER(100)], 110, id="removed after its end"),
+        pytest.param([SLEEP(20), STEP, SLEEP(20)], [STEP, SLEEP(20)], 40, id="removed before a step"),
+        pytest.param([SLEEP(40), STEP, SLEEP(40)], [STEP, SLEEP(40)], 75, id="removed before a new step"),
+        pytest.param([SLEEP(40)], [SLEEP(100), SLEEP(40)], 135, id="added before"),
+        pytest.param([JITTER(40)], [SLEEP(100), JITTER(40)], 135, id="added before jitter"),
+        pytest.param([SLEEP(40)], [SLEEP(40), SLEEP(100)], 140, id="added after"),
+        pytest.param([SLEEP(40)], [SLEEP(100)], 40, id="other number"),
+        pytest.param([JITTER(40)], ["pass", JITTER(40) + "  # moved", STEP], 40, id="moved"),
+        pytest.param([SLEEP(40)], ["pause_s = 40", SLEEP("pause_s")], 40, id="rewritten"),
+        pytest.param([LOOP(JITTER(14))], [LOOP(JITTER("+14"))], 63, id="rewritten in a loop"),
+    ],
+)
+@simulated
+async def test_release_ends_no_sleep_early(sim, tmp_path, old, new, seconds):
+    def release(name, lines):
+        (path := tmp_path / name).write_text("\n    ".join(["async def work(ctx):", *lines]) + "\n")
+        return planner(runpy.run_path(str(path))["work"], concurrency=8)
+
+    web = await sim.node("web")
+    await sim.node("old", agents=[release("old.py", old)])
+    turn = await start(web)
+    await sim.sleep(30)
+    await sim.stop("old")  # The handler gets 5 s to finish, so the replay starts at 35 s.
+    await sim.node("new", agents=[release("new.py", new)])
+    assert int(await result(web, turn)) == seconds
+
+
+@simulated
+async def test_sleeps_of_an_earlier_version_are_matched_without_their_places(sim, monkeypatch):
+    async def work(ctx):
+        for _ in range(4):
+            await ctx.sleep(14 + ctx.rng.random() / 10)
+            await ctx.step("poll", str)
+
+    web = await sim.node("web")
+    with monkeypatch.context() as patch:
+        patch.setattr(CallSite, "stored", lambda *_, **__: [])
+        await sim.node("old", agents=[planner(work)])
+        turn = await start(web)
+        await sim.sleep(30)
+        await sim.stop("old")
+    await sim.node("new", agents=[planner(work)])
+    assert await result(web, turn) == "56"
