@@ -6,7 +6,7 @@ with the old state is gone, or is the marker's own file. That holds for the firs
 
 So the bucket is cleaned from its front, like a log-structured store. A value is written again, which moves it to the
 end, and a marker is replaced by one that expires. Each write is a compare-and-set, so it loses to the key's holder. A
-pass ends at a message that must not be moved, such as a page of receipts, which expires or is rewritten by itself.
+pass ends at a message that must not be moved, such as a page of replies, which expires or is rewritten by itself.
 
 The next pass starts only after the bucket has gained a message for every two values that this pass has moved. Each new
 key therefore pays for a bounded number of writes.
@@ -41,7 +41,7 @@ BATCH = 100
 BATCH_BYTES = 256 << 10
 COUNT_KEY = "compacted"
 """Holds the number of messages from which the next pass may start."""
-_MOVABLE = re.compile(rf"(key|due|chunk|seen)\..+|receipts\.\d+|types|secret|{COUNT_KEY}")
+_MOVABLE = re.compile(rf"(key|due|chunk|seen)\..+|receipts\.\d+(\.events.*)?|types|secret|{COUNT_KEY}")
 """The keys that never expire, and whose revisions fence nothing."""
 
 

@@ -166,6 +166,7 @@ class PartitionEngine(ABC):
             self.transactions.bucket_room.apply_waiting,
             self.transactions.bucket_room.keep_growing,
             self._pages.remove_old_pages,
+            self._expire_receipts,
             Compactor(self._store, self.held).remove_markers,
         ):
             name = f"{self._host.name}: {work.__name__}"
@@ -222,6 +223,9 @@ class PartitionEngine(ABC):
             renew_records(self.held.values(), self._intake.floor)
         if self._intake.is_room_scarce and store_lagging(self.held.values(), self._intake.floor):
             self._request_commit()
+
+    async def _expire_receipts(self) -> None:
+        await self.transactions.receipts.keep_expiring(self.held, self._request_commit)
 
     def _request_commit(self) -> None:
         self._committer.wanted.set()

@@ -7,7 +7,12 @@ need no read, and a receipt must not need a write of its own. A day can bring mi
 * The holder keeps an *index* in memory, with nine bytes for each receipt. It reads a page only if the index matches.
 * Consecutive pages form a *block*, whose part of the index is stored when the next block starts. A new holder therefore
   reads the pages of only the last block.
-* The broker deletes the entries of a block at one time. The *directory* lists the blocks and their sizes.
+* The entries of a block expire at one time. The *directory* lists the blocks and their sizes.
+
+A partition has two books. The broker deletes the receipts of requests by its clock, because a request does not wait.
+The second copy of an event can wait in the log for any time, so the holder deletes the receipts of events only when the
+partition has handled the log up to their expiry. In a shared book, an event that waits for room in the bucket would
+keep the replies that fill the bucket.
 """
 
 from __future__ import annotations
@@ -18,8 +23,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from math import ceil, inf
 from typing import NamedTuple
 
+from .._support._storage_defaults import FORGOTTEN_S
 from ..messaging._durable._rewinds import CLOCK_TOLERANCE_S
-from ..storage import Put
+from ..storage import Delete, Put
 from ..storage._bucket_reserve import OVERHEAD_BYTES
 from ._codec import ReceiptDirectory, decode_receipts, encode_receipts, page_declarations
 from ._model import Receipt
@@ -39,9 +45,9 @@ class PageLimits(NamedTuple):
     block_bytes: int
 
 
-def directory_key(partition: int) -> str:
-    """Return the name of a partition's directory in the bucket."""
-    return f"receipts.{partition}"
+def directory_key(partition: int, *, of_events: bool = False) -> str:
+    """Return the name of a book's directory in the bucket."""
+    return f"receipts.{partition}.events" if of_events else f"receipts.{partition}"
 
 
 def stored_bytes(receipts: Iterable[Receipt]) -> int:
@@ -103,8 +109,9 @@ def _offset_of(row: bytearray, page: int) -> int:
 class ReceiptBook:
     """A holder's view of a partition's receipts. Like the partition, it is discarded if a commit fails."""
 
-    def __init__(self, partition: int, directory: ReceiptDirectory) -> None:
-        self._key = directory_key(partition)
+    def __init__(self, partition: int, directory: ReceiptDirectory, *, of_events: bool = False) -> None:
+        self._key = directory_key(partition, of_events=of_events)
+        self._of_events = of_events
         self._directory = directory
         self._index = PageIndex()  # has the committed receipts, and those of the running commit
         self._uncommitted: dict[bytes, Receipt] = {}
@@ -116,8 +123,8 @@ class ReceiptBook:
     def _page_key(self, page: int) -> str:
         return f"{self._key}.page.{page}"
 
-    def _index_key(self, block: ReceiptDirectory.Block) -> str:
-        return f"{self._key}.index.{block.first_page}"
+    def _index_key(self, first_page: int) -> str:
+        return f"{self._key}.index.{first_page}"
 
     def _unindexed_pages(self) -> range:
         blocks = self._directory.blocks
@@ -125,12 +132,13 @@ class ReceiptBook:
 
     def keys_to_load(self) -> list[str]:
         """Return the entries that `load` needs."""
-        return [*map(self._index_key, self._directory.blocks[:-1]), *map(self._page_key, self._unindexed_pages())]
+        indexes = [self._index_key(block.first_page) for block in self._directory.blocks[:-1]]
+        return [*indexes, *map(self._page_key, self._unindexed_pages())]
 
     def load(self, values: Mapping[str, bytes]) -> None:
         """Build the index. An entry that has expired is empty."""
         for block in self._directory.blocks[:-1]:
-            self._index.extend(values[self._index_key(block)])
+            self._index.extend(values[self._index_key(block.first_page)])
         for page in self._unindexed_pages():  # The last of them is the open page.
             self._open_page = values[self._page_key(page)]
             receipts = decode_receipts(self._open_page)
@@ -141,8 +149,8 @@ class ReceiptBook:
 
     def locate(self, digest: bytes, now_s: float) -> Receipt | list[str]:
         """Return an uncommitted receipt, or else the keys of the pages that may contain it, newest first."""
-        if now_s >= self._unexpired_until_s:
-            self._expire(now_s)
+        if now_s >= self._unexpired_until_s and not self._of_events:
+            self.expire(now_s)
         if receipt := self._uncommitted.get(digest):
             return receipt
         pages = self._index.pages(digest)
@@ -162,8 +170,8 @@ class ReceiptBook:
 
     def changes(self, receipts: Sequence[Receipt], now_s: float, limits: PageLimits) -> list[Put]:
         """Return the writes, at most `RECEIPT_WRITES`, by which a commit stores receipts that have been added."""
-        if now_s >= self._unexpired_until_s:
-            self._expire(now_s)
+        if now_s >= self._unexpired_until_s and not self._of_events:
+            self.expire(now_s)
         directory = self._directory
         before = (len(directory.blocks), directory.open_page)
         writes = [] if self._has_open_block(now_s, limits) else self._start_block(now_s, limits)
@@ -174,6 +182,23 @@ class ReceiptBook:
             # The directory never expires, so that no page number is used twice.
             writes.append(Put(self._key, directory.SerializeToString()))
         return writes
+
+    @property
+    def has_expired_entries(self) -> bool:
+        """Whether `deletions` has more to delete."""
+        return bool(self._directory.expired)
+
+    def deletions(self, most: int) -> list[Put | Delete]:
+        """Return the writes by which a commit deletes at most `most` expired entries, and notes that."""
+        expired = self._directory.expired
+        keys: list[str] = []
+        while expired and len(keys) < most:
+            if expired[0].end > expired[0].first:
+                expired[0].end -= 1
+                keys.append(self._page_key(expired[0].end))
+            else:
+                keys.append(self._index_key(expired.pop(0).first))
+        return [*(Delete(key, ttl_s=FORGOTTEN_S) for key in keys), Put(self._key, self._directory.SerializeToString())]
 
     def committed(self, receipts: Sequence[Receipt]) -> None:
         """Release the memory of receipts, which can be read from their page from here on."""
@@ -197,7 +222,8 @@ class ReceiptBook:
         writes: list[Put] = []
         if blocks:
             self._close_page()
-            writes.append(self._put(self._index_key(blocks[-1]), self._index.encode(blocks[-1].first_page), now_s))
+            first_page = blocks[-1].first_page
+            writes.append(self._put(self._index_key(first_page), self._index.encode(first_page), now_s))
         expires_s = now_s + limits.keep_s * (1 + BLOCK_SHARE)
         blocks.add(first_page=self._directory.open_page, expires_s=expires_s, size=OVERHEAD_BYTES)
         self._unexpired_until_s = -inf
@@ -213,7 +239,8 @@ class ReceiptBook:
 
     def _put(self, key: str, value: bytes, now_s: float) -> Put:
         """Return a write that expires with the last block."""
-        return Put(key, value, ttl_s=max(1, ceil(self._directory.blocks[-1].expires_s - now_s)))
+        ttl_s = max(1, ceil(self._directory.blocks[-1].expires_s - now_s))
+        return Put(key, value, ttl_s=None if self._of_events else ttl_s)
 
     def _close_page(self) -> None:
         if self._open_page:
@@ -223,16 +250,21 @@ class ReceiptBook:
         self._open_count = 0
         self._open_declarations = []
 
-    def _expire(self, now_s: float) -> None:
+    def expire(self, now_s: float) -> None:
         """Forget the expired blocks, which need not be the oldest."""
         blocks = self._directory.blocks
         for number in reversed(range(len(blocks) - 1)):
             if blocks[number].expires_s <= now_s:
-                self._index.drop(blocks[number].first_page, blocks[number + 1].first_page)
+                self._drop(blocks[number].first_page, blocks[number + 1].first_page)
                 del blocks[number]
         # The last block must outlast the others, because it marks the pages that have no stored index.
         if len(blocks) == 1 and blocks[0].expires_s <= now_s:
             self._close_page()
-            self._index.drop(0, self._directory.open_page)
+            self._drop(blocks[0].first_page, self._directory.open_page)
             del blocks[0]
         self._unexpired_until_s = min((each.expires_s for each in blocks if each.expires_s > now_s), default=inf)
+
+    def _drop(self, first_page: int, end_page: int) -> None:
+        self._index.drop(first_page, end_page)
+        if self._of_events:
+            self._directory.expired.add(first=first_page, end=end_page)

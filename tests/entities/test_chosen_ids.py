@@ -152,6 +152,7 @@ def test_repetition_by_a_key_on_another_node_is_recognized_by_its_receivers(simu
         node = await sim.node("bank", agents={"entity": entity, "agent": agent})
         for name in ("a", "b"):
             await sim.node(name, agents=[ForgetfulRiders()])
+            await sim.sleep(3.0)  # The second copy removes the expired receipts.
             await bill(sim, node)
             await sim.stop(name)
             await sim.sleep(10.0)

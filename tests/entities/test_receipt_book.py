@@ -10,6 +10,7 @@ from agentbus.entities._codec import ReceiptDirectory, decode_receipts
 from agentbus.entities._machine import BatchRoom, Partition
 from agentbus.entities._model import ABSENT, RECEIPT_WRITES, Receipt
 from agentbus.entities._receipt_book import PageLimits, ReceiptBook, directory_key
+from agentbus.storage import Delete
 
 
 @pytest.mark.slow
@@ -53,6 +54,39 @@ def test_book_finds_each_receipt_for_its_retention_and_reads_nothing_otherwise(s
                 assert pages == []
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_book_of_events_deletes_exactly_its_expired_entries_through_takeovers(seed):
+    rng = Random(seed)
+    key = directory_key(0, of_events=True)
+    bucket = defaultdict(bytes)
+    written = []
+    book = ReceiptBook(0, ReceiptDirectory(), of_events=True)
+
+    def commit(writes):
+        for write in writes:
+            assert isinstance(write, Delete) or write.ttl_s is None
+            bucket[write.key] = b"" if isinstance(write, Delete) else write.value
+
+    for now_s in range(0, 2000, 7):
+        finished_s = now_s - now_s % 700
+        written.append((Receipt(rng.randbytes(16), reply=rng.randbytes(rng.randrange(200))), now_s))
+        book.expire(finished_s)
+        commit([*book.deletions(3), *book.changes([written[-1][0]], now_s, PageLimits(320.0, 200, 1500))])
+        if rng.random() < 0.2:
+            book = ReceiptBook(0, ReceiptDirectory.FromString(bucket[key]), of_events=True)
+            book.load(bucket)
+        for receipt, at_s in rng.choices(written, k=5):
+            pages = book.locate(receipt.digest, now_s)
+            if finished_s < at_s + 320:
+                assert receipt in decode_receipts(bucket[pages[0]])
+            elif finished_s > at_s + 330:
+                assert pages == []
+    book.expire(inf)
+    while book.has_expired_entries:
+        commit(book.deletions(3))
+    assert [name for name, value in bucket.items() if value] == [key]
+
+
 def test_receipts_of_a_page_share_their_declaration_also_after_a_takeover():
     def page_size(declaration):
         directory, bucket = ReceiptDirectory(), defaultdict(bytes)
@@ -87,7 +121,7 @@ def test_commit_takes_only_the_receipts_that_fit_into_one_page_and_counts_their_
         lane.add_outcome(receipts=[Receipt(bytes(16), reply=bytes(size))])
     rooms = [BatchRoom(100, inline_bytes=1000) for _ in range(3)]
     assert [len(partition.take_outcomes(room)) for room in rooms] == [1, 2, 1]
-    assert {room.writes for room in rooms} == {100 - RECEIPT_WRITES}
+    assert {room.writes for room in rooms} == {100 - 2 * RECEIPT_WRITES}
 
 
 def test_only_the_first_outcome_of_a_commit_may_exceed_the_room_with_its_receipts():

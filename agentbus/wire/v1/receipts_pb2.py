@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x61gentbus/wire/v1/receipts.proto\x12\x10\x61gentbus.wire.v1\"\xa3\x01\n\x10ReceiptDirectory\x12\x38\n\x06\x62locks\x18\x01 \x03(\x0b\x32(.agentbus.wire.v1.ReceiptDirectory.Block\x12\x11\n\topen_page\x18\x02 \x01(\r\x1a<\n\x05\x42lock\x12\x12\n\nfirst_page\x18\x01 \x01(\r\x12\x11\n\texpires_s\x18\x02 \x01(\x01\x12\x0c\n\x04size\x18\x03 \x01(\x04J\x04\x08\x03\x10\x04\"\xf2\x01\n\x0bReceiptPage\x12\x37\n\x08receipts\x18\x01 \x03(\x0b\x32%.agentbus.wire.v1.ReceiptPage.Receipt\x12\x14\n\x0c\x64\x65\x63larations\x18\x02 \x03(\x0c\x1a\x93\x01\n\x07Receipt\x12\x0e\n\x06\x64igest\x18\x01 \x01(\x0c\x12\x0f\n\x07\x63ontent\x18\x02 \x01(\x0c\x12\r\n\x05reply\x18\x03 \x01(\x0c\x12\x0e\n\x06\x66\x61iled\x18\x04 \x01(\x08\x12\r\n\x05parts\x18\x05 \x01(\r\x12\x13\n\x0b\x64\x65\x63laration\x18\x07 \x01(\r\x12\x16\n\tfinal_for\x18\x14 \x01(\tH\x00\x88\x01\x01\x42\x0c\n\n_final_forb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x61gentbus/wire/v1/receipts.proto\x12\x10\x61gentbus.wire.v1\"\x83\x02\n\x10ReceiptDirectory\x12\x38\n\x06\x62locks\x18\x01 \x03(\x0b\x32(.agentbus.wire.v1.ReceiptDirectory.Block\x12\x11\n\topen_page\x18\x02 \x01(\r\x12\x39\n\x07\x65xpired\x18\x04 \x03(\x0b\x32(.agentbus.wire.v1.ReceiptDirectory.Pages\x1a#\n\x05Pages\x12\r\n\x05\x66irst\x18\x01 \x01(\r\x12\x0b\n\x03\x65nd\x18\x02 \x01(\r\x1a<\n\x05\x42lock\x12\x12\n\nfirst_page\x18\x01 \x01(\r\x12\x11\n\texpires_s\x18\x02 \x01(\x01\x12\x0c\n\x04size\x18\x03 \x01(\x04J\x04\x08\x03\x10\x04\"\xf2\x01\n\x0bReceiptPage\x12\x37\n\x08receipts\x18\x01 \x03(\x0b\x32%.agentbus.wire.v1.ReceiptPage.Receipt\x12\x14\n\x0c\x64\x65\x63larations\x18\x02 \x03(\x0c\x1a\x93\x01\n\x07Receipt\x12\x0e\n\x06\x64igest\x18\x01 \x01(\x0c\x12\x0f\n\x07\x63ontent\x18\x02 \x01(\x0c\x12\r\n\x05reply\x18\x03 \x01(\x0c\x12\x0e\n\x06\x66\x61iled\x18\x04 \x01(\x08\x12\r\n\x05parts\x18\x05 \x01(\r\x12\x13\n\x0b\x64\x65\x63laration\x18\x07 \x01(\r\x12\x16\n\tfinal_for\x18\x14 \x01(\tH\x00\x88\x01\x01\x42\x0c\n\n_final_forb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,11 +32,13 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.receipts_p
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_RECEIPTDIRECTORY']._serialized_start=54
-  _globals['_RECEIPTDIRECTORY']._serialized_end=217
-  _globals['_RECEIPTDIRECTORY_BLOCK']._serialized_start=151
-  _globals['_RECEIPTDIRECTORY_BLOCK']._serialized_end=211
-  _globals['_RECEIPTPAGE']._serialized_start=220
-  _globals['_RECEIPTPAGE']._serialized_end=462
-  _globals['_RECEIPTPAGE_RECEIPT']._serialized_start=315
-  _globals['_RECEIPTPAGE_RECEIPT']._serialized_end=462
+  _globals['_RECEIPTDIRECTORY']._serialized_end=313
+  _globals['_RECEIPTDIRECTORY_PAGES']._serialized_start=210
+  _globals['_RECEIPTDIRECTORY_PAGES']._serialized_end=245
+  _globals['_RECEIPTDIRECTORY_BLOCK']._serialized_start=247
+  _globals['_RECEIPTDIRECTORY_BLOCK']._serialized_end=307
+  _globals['_RECEIPTPAGE']._serialized_start=316
+  _globals['_RECEIPTPAGE']._serialized_end=558
+  _globals['_RECEIPTPAGE_RECEIPT']._serialized_start=411
+  _globals['_RECEIPTPAGE_RECEIPT']._serialized_end=558
 # @@protoc_insertion_point(module_scope)

@@ -6,7 +6,14 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ReceiptDirectory(_message.Message):
-    __slots__ = ("blocks", "open_page")
+    __slots__ = ("blocks", "open_page", "expired")
+    class Pages(_message.Message):
+        __slots__ = ("first", "end")
+        FIRST_FIELD_NUMBER: _ClassVar[int]
+        END_FIELD_NUMBER: _ClassVar[int]
+        first: int
+        end: int
+        def __init__(self, first: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
     class Block(_message.Message):
         __slots__ = ("first_page", "expires_s", "size")
         FIRST_PAGE_FIELD_NUMBER: _ClassVar[int]
@@ -18,9 +25,11 @@ class ReceiptDirectory(_message.Message):
         def __init__(self, first_page: _Optional[int] = ..., expires_s: _Optional[float] = ..., size: _Optional[int] = ...) -> None: ...
     BLOCKS_FIELD_NUMBER: _ClassVar[int]
     OPEN_PAGE_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_FIELD_NUMBER: _ClassVar[int]
     blocks: _containers.RepeatedCompositeFieldContainer[ReceiptDirectory.Block]
     open_page: int
-    def __init__(self, blocks: _Optional[_Iterable[_Union[ReceiptDirectory.Block, _Mapping]]] = ..., open_page: _Optional[int] = ...) -> None: ...
+    expired: _containers.RepeatedCompositeFieldContainer[ReceiptDirectory.Pages]
+    def __init__(self, blocks: _Optional[_Iterable[_Union[ReceiptDirectory.Block, _Mapping]]] = ..., open_page: _Optional[int] = ..., expired: _Optional[_Iterable[_Union[ReceiptDirectory.Pages, _Mapping]]] = ...) -> None: ...
 
 class ReceiptPage(_message.Message):
     __slots__ = ("receipts", "declarations")
