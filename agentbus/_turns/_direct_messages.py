@@ -81,7 +81,7 @@ class DirectMessages:
         """See `CallRecorder`."""
         scope = self._steps.scope
         if scope is not self._steps.root or current_call() is not None:  # The work of a framework has its own ids.
-            return call.send(call.message)
+            return self._facts.after_result(partial(call.send, call.message))
         if call.route.verb == "stream":
             return cast("Any", self._open_stream(cast("Any", call)))
         return in_loop(self._facts.port, partial(self._run_step, call, self._steps.note_reaction()))

@@ -73,11 +73,15 @@ class TurnJournal:
         turn: The id of the turn.
         feeds: Sends the stored values to the readers.
         admission: The result of `encode_admission`, in case the first value must be written.
+
+    Attributes:
+        has_unstored_result: Whether the handler has received a result that is only queued. `StepRunner` sets it.
     """
 
     def __init__(
         self, store: Store, key: str, turn: str, feeds: JournalFeeds | None = None, admission: bytes = b""
     ) -> None:
+        self.has_unstored_result = False
         self._store = store
         self._admission = admission
         self._inbox = "" if feeds is None else feeds.inbox
@@ -272,6 +276,13 @@ class TurnJournal:
         if self._failed is not None:
             raise self._failed
 
+    async def result_stored(self) -> None:
+        """Wait until an unstored result is stored. Unlike `stored`, this succeeds if the turn ends meanwhile."""
+        if self.has_unstored_result:
+            await self._idle.wait()
+        if self.has_unstored_result and self._failed is not None:
+            raise self._failed
+
     def check_now(self) -> None:
         """Make `write` check at once whether the turn was cancelled or taken over."""
         if self._failed is None and not self._closed:
@@ -317,6 +328,7 @@ class TurnJournal:
                 elif not await self._woken() and await self._store.revision(f"{self._key}.{self._next}"):
                     raise Conflict(self._key)
                 if not self._waiting and not self._must_check:
+                    self.has_unstored_result = False
                     self._idle.set()
         except AgentBusError as error:
             lost = TurnLost(f"{self._what}: another process has continued it, or it was cancelled")

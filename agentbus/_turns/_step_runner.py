@@ -56,7 +56,6 @@ class StepRunner:
         self._warnings = StepWarnings(facts.ctx, facts.turn)
         self._open: dict[StepCall, StepAttempts] = {}  # the steps that have no outcome yet
         self._handled: list[BaseException] = []  # the errors that have ended the waits of other steps
-        self._has_unstored_result = False
         self.facts = facts
         self.order = CompletionOrder(facts.replay.outcomes)
         self.errors = StepErrors(facts.replay, facts.record)
@@ -233,7 +232,7 @@ class StepRunner:
         self._pass_sleeps(call)
         is_direct = call.match is not None and call.match.call.is_direct
         is_new = call.match is not None and call.matcher is not None and call.matcher.start(call.match)
-        if is_new or self._has_unstored_result:
+        if is_new or self._journal.has_unstored_result:
             call.outer.is_moving_on |= is_direct
             try:
                 await self.flush()
@@ -245,7 +244,6 @@ class StepRunner:
     async def flush(self) -> None:
         """Wait until the journal has all entries so far."""
         await self._journal.stored()
-        self._has_unstored_result = False
 
     # -- during and after a step ---------------------------------------------------------------------------------------
 
@@ -300,9 +298,9 @@ class StepRunner:
         finally:
             attempts.close()
         is_alone = attempts.scope.task is self.root.task and self._waits.open_work_count == 1
-        # The handler has no effects outside its steps, so its result can share a write with the next step's record.
+        # The result can share a write with the next step's record, because `JournaledContext` holds back all messages.
         if is_alone and call.match is not None and not isinstance(value, BaseException):
-            self._has_unstored_result = True
+            self._journal.has_unstored_result = True
         else:
             await self._journal.stored()
         await self.order.finished(call.step, is_alone=is_alone)

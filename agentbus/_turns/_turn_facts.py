@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from copy import copy
 from functools import partial
+from typing import Any
 
+from google.protobuf.message import Message
+
+from .._concurrency._tasks import spawn
 from ..agents._cross_thread_calls import in_loop, is_elsewhere
 from ..agents._handler_context import Context, host_of
 from ..agents._repetition._codec import encode_changes
@@ -12,6 +19,7 @@ from ..agents._repetition._comparison import payload_digest
 from ..agents._repetition._model import CallRecord
 from ..agents._repetition._stop_errors import STOPPED
 from ..errors import PayloadTooLarge
+from ..peers import PeerId
 from ._codec import TurnAsked
 from ._journal_writer import LARGEST, TurnJournal
 from ._machine import HAD_EFFECT, CallsChanged, Entry, StepFinished, StepId
@@ -50,6 +58,7 @@ class TurnFacts:
         self.started_s = ctx.clock()
         self.stored_s = (ctx.delivery and ctx.delivery.stored_s) or self.started_s
         self.stop_error: Exception | None = None
+        self._held_events: set[asyncio.Task[Any]] = set()
 
     def stop(self, error: Exception) -> Exception:
         """Stop the turn, and return the error to raise."""
@@ -76,6 +85,23 @@ class TurnFacts:
             self.replay.read(entry)
             with suppress(PayloadTooLarge):  # The next result reports the full journal.
                 self.journal.add(entry)
+
+    def after_result[T](self, send: Callable[[], Coroutine[Any, Any, T]]) -> Coroutine[Any, Any, T]:
+        """Send a message that is no step, once the last step's result is stored. Raises the errors of the journal."""
+        return self._send_later(send) if self.journal.has_unstored_result or self._held_events else send()
+
+    async def _send_later[T](self, send: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        await in_loop(self.port, self.journal.result_stored)
+        return await send()
+
+    def publish[T](self, send: Callable[[Message], Coroutine[Any, Any, T]], event: Message) -> Coroutine[Any, Any, T]:
+        """Like `after_result`, for a live event, which is also sent if nobody awaits the call."""
+        if not (self.journal.has_unstored_result or self._held_events) or is_elsewhere(self.port):
+            return send(event)  # Another thread repeats its call in the node's loop.
+        task = spawn(self._send_later(partial(send, copy(event))), f"{self.ctx.me}: event", expected=Exception)
+        self._held_events.add(task)
+        task.add_done_callback(self._held_events.discard)
+        return asyncio.wait_for(task, None)
 
     def record_effect(self, fact: StepId = HAD_EFFECT) -> None:
         """Record an effect that no step of the application covers, so that a failure of the turn is listed."""
@@ -110,7 +136,25 @@ class JournalRecords:
 
 
 class JournaledContext(ParkableContext):
-    """A context whose handler has a journal. It is the base of `TurnContext`."""
+    """A context whose handler has a journal. It is the base of `TurnContext`.
+
+    A step returns before its result is stored, and runs again after a crash. No message may therefore overtake the
+    result. The messages that are steps wait for their own records, and this class holds back the other messages.
+    """
 
     __slots__ = ("facts",)
     facts: TurnFacts
+
+    def publish(self, message: Message, **options: Any) -> Coroutine[Any, Any, Any]:  # pyright: ignore[reportIncompatibleMethodOverride]
+        send = partial(super().publish, **options)
+        return send(message) if options.get("durable") else self.facts.publish(send, message)
+
+    async def send(self, message: Message, *, to: str, budget: str = "") -> None:
+        await self.facts.after_result(partial(super().send, message, to=to, budget=budget))
+
+    async def accuse(self, agent: PeerId | str, kind: str, evidence: str = "") -> None:
+        await self.facts.after_result(partial(super().accuse, agent, kind, evidence))
+
+    def _request_with_id(self, *arguments: Any) -> Coroutine[Any, Any, Any]:  # pyright: ignore[reportIncompatibleMethodOverride]
+        """The requests of agentbus itself, such as a cancellation, are no steps."""
+        return self.facts.after_result(partial(super()._request_with_id, *arguments))
