@@ -41,6 +41,8 @@ LONG_S = 3.0
 """A handler deadline of at least this many seconds is scheduled only at the first check. Few handlers run that long."""
 QUEUED_PER_S = 2000
 """The highest rate of heartbeats for queued requests whose deadlines do not depend on them."""
+CONFIRM_S = 3.0
+"""Seconds within which a caller must confirm that it still waits."""
 AT_ONCE = 8192
 """The maximum number of requests in one heartbeat."""
 
@@ -196,6 +198,7 @@ class PendingRequests:
 
     __slots__ = (
         "_beat_s",
+        "_confirmations",
         "_context",
         "_deserted",
         "_due_s",
@@ -218,6 +221,7 @@ class PendingRequests:
         self._known: dict[Key, HandlerTask | None] = {}  # requests with a heartbeat, and streaming replies
         self.gone: dict[Key, None] = {}
         self.on_left: dict[Key, Callable[[], None]] = {}
+        self._confirmations: dict[Key, asyncio.Event] = {}
         self._deserted: dict[str, tuple[float, float]] = {}  # by inbox: the first and last report that it is gone
         self._context = copy_context()
         self._looks = (float("-inf"), float("-inf"))  # the times of the last two checks
@@ -252,6 +256,30 @@ class PendingRequests:
         """Return the task that is handling a request."""
         return next((each for worker in self._workers for each in worker.running() if each.is_at(key)), None)
 
+    async def is_awaited(self, port: ControlPort, inbound: Inbound) -> bool:
+        """Ask the caller of a single request whether it still waits. Only a confirmation in time counts."""
+        if not _takes_signs(inbound):  # Such a caller cannot be asked.
+            return True
+        key = key_of(port, inbound, 0)
+        answered = self._confirmations[key] = asyncio.Event()
+        is_gone = False
+
+        def nobody() -> None:
+            nonlocal is_gone
+            is_gone = True
+            answered.set()
+
+        note = Signs.Note(request=inbound.frame.sequence, needs_confirmation=True)
+        try:
+            port.notify(inbound.inbox, Signs(node=self._node, notes=[note]), nobody)
+            async with asyncio.timeout(CONFIRM_S):
+                await answered.wait()
+        except AgentBusError, TimeoutError:
+            return False
+        finally:
+            self._confirmations.pop(key, None)
+        return not is_gone
+
     def close(self) -> None:
         """Stop sending heartbeats."""
         cancel(self._timer)
@@ -271,13 +299,15 @@ class PendingRequests:
                 self._stop(key, self._known.pop(key, None))
 
     def credit(self, frame: Frame) -> None:
-        """Pass the readers' new credit to their streaming replies. Raises `SchemaMismatch`."""
+        """Pass the callers' credit to their streaming replies, or to `is_awaited`. Raises `SchemaMismatch`."""
         for payload in frame.payloads:
             try:
                 grant = Credit.FromString(payload)
             except (DecodeError, UnicodeDecodeError) as error:
                 raise SchemaMismatch(f"not a {frame.type}: {error}") from None
             key = (grant.agent, frame.source, frame.epoch, grant.request)
+            if (answered := self._confirmations.get(key)) is not None:
+                answered.set()
             handling = self._known.get(key)
             if handling is not None and handling.speech is not None and handling.is_at(key):
                 handling.speech.credit(grant.until)

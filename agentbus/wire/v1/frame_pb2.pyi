@@ -159,7 +159,7 @@ class Signs(_message.Message):
     EFFECT_NONE: Signs.Effect
     EFFECT_READ_ONLY: Signs.Effect
     class Note(_message.Message):
-        __slots__ = ("request", "turn", "waits_for", "status", "awaited_turn", "effect", "awaited_method", "question_id")
+        __slots__ = ("request", "turn", "waits_for", "status", "awaited_turn", "effect", "awaited_method", "needs_confirmation", "question_id")
         REQUEST_FIELD_NUMBER: _ClassVar[int]
         TURN_FIELD_NUMBER: _ClassVar[int]
         WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
@@ -167,6 +167,7 @@ class Signs(_message.Message):
         AWAITED_TURN_FIELD_NUMBER: _ClassVar[int]
         EFFECT_FIELD_NUMBER: _ClassVar[int]
         AWAITED_METHOD_FIELD_NUMBER: _ClassVar[int]
+        NEEDS_CONFIRMATION_FIELD_NUMBER: _ClassVar[int]
         QUESTION_ID_FIELD_NUMBER: _ClassVar[int]
         request: int
         turn: Signs.Turn
@@ -175,8 +176,9 @@ class Signs(_message.Message):
         awaited_turn: str
         effect: Signs.Effect
         awaited_method: str
+        needs_confirmation: bool
         question_id: str
-        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ..., status: _Optional[str] = ..., awaited_turn: _Optional[str] = ..., effect: _Optional[_Union[Signs.Effect, str]] = ..., awaited_method: _Optional[str] = ..., question_id: _Optional[str] = ...) -> None: ...
+        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ..., status: _Optional[str] = ..., awaited_turn: _Optional[str] = ..., effect: _Optional[_Union[Signs.Effect, str]] = ..., awaited_method: _Optional[str] = ..., needs_confirmation: bool = ..., question_id: _Optional[str] = ...) -> None: ...
     class Turn(_message.Message):
         __slots__ = ("id", "behavior", "type", "pending", "repeatable", "detached")
         ID_FIELD_NUMBER: _ClassVar[int]
