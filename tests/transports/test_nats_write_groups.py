@@ -57,6 +57,7 @@ def patient_groups(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_jetstream, "QUICK_TRY_S", LONG_S)
     monkeypatch.setattr(_stream_publisher, "FIRST_TRY_S", LONG_S)
     monkeypatch.setattr(_write_grouper, "ANSWER_S", LONG_S)
+    monkeypatch.setattr(_write_grouper, "LONGEST_GATHERING_S", LONG_S)
 
 
 def spec(name: str = "kv", **limits: Any) -> StreamSpec:
@@ -80,6 +81,12 @@ def fix_costs(transport: Any, subject: str = "kv.a", fewest: int = 5) -> WriteGr
 async def grouping(transport: NatsTransport) -> WriteGrouper:
     await transport.ensure_stream(spec(), timeout_s=LONG_S)
     return fix_costs(transport)
+
+
+def expect_more(grouper: WriteGrouper) -> None:
+    """Make the next write open a batch, as after a large group."""
+    grouper._expected = 1000, 1000
+    grouper._set_timer(LONG_S, grouper._send_held)
 
 
 def put(transport: NatsTransport, key: str, **options: Any) -> Awaitable[Stored]:
@@ -148,9 +155,10 @@ def random_wave(rng: random.Random, wave: int, last: dict[str, int]) -> list[Ope
     return operations
 
 
+@pytest.mark.parametrize("opens_early", [False, True])
 @pytest.mark.parametrize(("seed", "max_messages"), [(1, -1), (2, -1), (3, 40)])
 async def test_grouped_and_single_writes_have_the_same_results(
-    nats_server: NatsServer, connect: Connect, seed: int, max_messages: int
+    nats_server: NatsServer, connect: Connect, seed: int, max_messages: int, opens_early: bool
 ) -> None:
     rng, transport, last = random.Random(seed), await connect(nats_server.url), dict[str, int]()
     for name in ("grouped", "single"):
@@ -165,6 +173,8 @@ async def test_grouped_and_single_writes_have_the_same_results(
     for wave in range(20):
         operations = random_wave(rng, wave, last)
         alone = await outcomes(operation(transport, "single") for operation in operations)
+        if opens_early:
+            expect_more(grouper)
         assert await outcomes(operation(transport, "grouped") for operation in operations) == alone, f"wave {wave}"
         last = {key: sequence for key, sequence, _, _ in await state("single")}
     assert await state("grouped") == await state("single")
@@ -303,7 +313,7 @@ async def test_a_write_that_cannot_be_sent_spoils_no_other(nats_server: NatsServ
 
 
 @pytest.mark.parametrize("restricted", [True, False])
-@pytest.mark.parametrize("position", [1, 5, 10])
+@pytest.mark.parametrize("position", [0, 1, 5, 10])
 async def test_a_forbidden_write_spoils_no_other_and_leaves_no_batch_open(
     nats_servers: Servers, connect: Connect, restricted: bool, position: int
 ) -> None:
@@ -312,6 +322,8 @@ async def test_a_forbidden_write_spoils_no_other_and_leaves_no_batch_open(
     transport = await connect(f"nats://u:p@{server.where}", restricted=restricted)
     transport.makes_streams = True
     grouper = await grouping(transport)
+    if not position:  # The forbidden write opens the batch.
+        expect_more(grouper)
     writes = [asyncio.ensure_future(each) for each in puts(transport, "a", position)]
     forbidden = asyncio.ensure_future(put(transport, "secret"))
     writes += [asyncio.ensure_future(each) for each in puts(transport, "b", 10 - position)]
@@ -323,11 +335,33 @@ async def test_a_forbidden_write_spoils_no_other_and_leaves_no_batch_open(
     assert grouper.groups == 1
 
 
+@pytest.mark.parametrize("count", [1, 2, 10])
+async def test_an_opened_batch_takes_later_writes_and_never_stays_open(
+    nats_servers: Servers, connect: Connect, count: int
+) -> None:
+    server = nats_servers(jetstream=ONE_BATCH).start()
+    transport = await connect(server.url)
+    grouper = await grouping(transport)
+    expect_more(grouper)
+    server.pause()
+    first = asyncio.ensure_future(put(transport, "first"))
+    await until(lambda: grouper._opened, "the batch is opened")
+    later = asyncio.create_task(outcomes(puts(transport, "a", count - 1)))
+    await until(lambda: len(grouper._held) == count, "the later writes wait")
+    server.resume()
+    assert [await first, *await later] == stored(1, count)
+    assert await outcomes(puts(transport, "b")) == stored(count + 1, 10)
+    assert grouper.groups == 1 + (count > 1)
+
+
+@pytest.mark.parametrize("opens_early", [False, True])
 async def test_writes_are_stored_while_all_batches_of_a_stream_are_open(
-    nats_servers: Servers, connect: Connect
+    nats_servers: Servers, connect: Connect, opens_early: bool
 ) -> None:
     transport = await connect(nats_servers(jetstream=ONE_BATCH).start().url)
     grouper = await grouping(transport)
+    if opens_early:
+        expect_more(grouper)
     transport.send("kv.open", b"", "", {"Nats-Batch-Id": "other", "Nats-Batch-Sequence": "1"})
     assert await outcomes(puts(transport, "a")) == stored(1, 10)
     assert grouper.groups == 0

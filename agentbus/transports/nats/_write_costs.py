@@ -11,7 +11,6 @@ after a multiple of the time that its renewal costs.
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
 from math import ceil, inf
 from statistics import median_low
 
@@ -22,24 +21,13 @@ NEVER = 1 << 30
 BATCH_SYNCS = 4
 """The number of syncs for an atomic batch."""
 BATCH_FILES_S = 0.001
-"""The assumed time for the temporary files of a batch, until a batch has been timed."""
+"""The assumed time for the temporary files of a batch. No batch is faster."""
 MARGIN = 1.25
 """The factor by which a group must be faster, because its writes also wait for each other."""
-RETURN_S = 0.002
-"""The time that even a quick writer needs from an acknowledgement to its next write."""
 SAMPLES = 5
 RENEWAL = 50
 """An estimate is used for this many times the duration of its renewal."""
 LONGEST_PAUSE_S = 64.0
-
-
-@dataclass(frozen=True, slots=True)
-class Gathering:
-    """A wait for more writes. It ends when the waiting writes have reached `count` or `weight`, or at `until_s`."""
-
-    count: int
-    weight: int
-    until_s: float
 
 
 class WriteCosts:
@@ -47,7 +35,7 @@ class WriteCosts:
 
     Attributes:
         single_s: The seconds that the server needs for each unit of weight without a group.
-        group_s: The seconds from sending a group to its acknowledgement.
+        group_s: The seconds for which the writers wait for a group.
         fewest: The lowest total weight for which a group is faster.
     """
 
@@ -72,20 +60,6 @@ class WriteCosts:
         """Whether two single writes in a row take less time than a batch, which is false for a distant server."""
         return self._round_trip_s < (BATCH_SYNCS - 2) * min(self.single_s, self.group_s / BATCH_SYNCS) + BATCH_FILES_S
 
-    def gathering_s(self, gathering: Gathering, now: float, count: int, weight: int) -> float:
-        """Return how long `count` writes with this total weight should wait for the next write.
-
-        The wait delays each of them, and saves each missing write half a group on average. Some writers never return,
-        because their work continues in another stream, so many writes must not wait long for a few.
-        """
-        arrived = max(count / gathering.count, weight / gathering.weight)
-        if arrived >= 1:
-            return 0.0
-        left_s = gathering.until_s - now
-        if weight < self.fewest:
-            return left_s
-        return min(left_s, max(RETURN_S, self.group_s / 2 * (1 - arrived) / arrived))
-
     def time_singles(self, now: float, took_s: float, weight: int, round_trip_s: float) -> None:
         """Record the time of a single write. `weight` includes the unanswered writes that were sent before it."""
         self._round_trip_s = min(self._round_trip_s, round_trip_s)
@@ -101,7 +75,7 @@ class WriteCosts:
         """Record a stored group. `took_s` is None if the group has waited behind other writes."""
         self._refusals = max(0, self._refusals - 1)
         if took_s is not None:
-            self._groups.append(took_s)
+            self._groups.append(max(took_s, BATCH_FILES_S))
             self._group_timed_s = now
         self._estimate()
         single_s = min(self.single_s, self.group_s / BATCH_SYNCS)  # A higher estimate stems from a busy moment.

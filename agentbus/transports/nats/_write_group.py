@@ -89,6 +89,8 @@ class WriteGroup:
         self._messages: list[GroupMessage] = []
         self._subjects: set[str] = set()
         self._id = secrets.token_urlsafe(6)  # It is short, because the stream stores it with each message.
+        self._numbered = f"%b{BATCH_ID}: {self._id}\r\n{BATCH_SEQUENCE}: %d\r\n\r\n".encode()
+        self._unsent = 0  # the index of the first message that has not been sent
 
     def __len__(self) -> int:
         return len(self._messages)
@@ -120,12 +122,17 @@ class WriteGroup:
         head, tail = literal[0], literal[-1]
         return any(matches(pattern, each) for each in self._subjects if each.startswith(head) and each.endswith(tail))
 
+    def opening(self, reply: str) -> tuple[str, bytes, str, bytes]:
+        """Return the first message, to be sent ahead. The server answers it as soon as the batch is open."""
+        self._unsent = 1
+        subject, body, block, _ = self._messages[0]
+        return subject, body, reply, self._numbered % (block[:-2], 1)
+
     def questions(self, reply: str) -> list[tuple[str, bytes, str, bytes]]:
-        """Return the batch for `JetStreamTransport.ask`. Only its last message has a reply subject."""
-        numbered = f"%b{BATCH_ID}: {self._id}\r\n{BATCH_SEQUENCE}: %d\r\n\r\n".encode()
+        """Return the unsent messages for `JetStreamTransport.ask`. Only the last message has a reply subject."""
         batch = [
-            (subject, body, "", numbered % (block[:-2], number))
-            for number, (subject, body, block, _) in enumerate(self._messages, 1)
+            (subject, body, "", self._numbered % (block[:-2], number))
+            for number, (subject, body, block, _) in enumerate(self._messages[self._unsent :], self._unsent + 1)
         ]
         subject, body, _, block = batch[-1]
         batch[-1] = subject, body, reply, block[:-2] + f"{BATCH_COMMIT}: 1\r\n\r\n".encode()

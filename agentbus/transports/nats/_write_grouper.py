@@ -10,6 +10,10 @@ measured that this is faster. Callers do not notice, because a group replaces on
   is not answered in time. Message ids prevent a write from being stored twice.
 * If the connection is lost, each attempt ends as it would have alone, and its writer retries it.
 
+The server spends the first half of a batch's time on opening it, which needs only the first message. While further
+writes are expected, the first write therefore opens the batch at once, and the group takes all writes that arrive until
+the server reports that it is open. The writers thus compute while the disk works, and no timer has to guess their pace.
+
 Invariants:
 
 * Writes reach the stream in the order of their submission. Later writes wait until a group has been stored or resent.
@@ -26,14 +30,15 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections.abc import Callable
 from contextlib import suppress
 from itertools import takewhile
-from time import perf_counter  # The clock of uvloop has only milliseconds.
+from time import perf_counter, thread_time  # The clock of uvloop has only milliseconds.
 
 from ..._concurrency._tasks import cancel
 from ...errors import AgentBusError
 from ._jetstream_api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
-from ._write_costs import NEVER, Gathering, WriteCosts
+from ._write_costs import NEVER, WriteCosts
 from ._write_group import GroupableWrite, WriteGroup
 
 ANSWER_S = 1.0
@@ -67,9 +72,11 @@ class WriteGrouper:
         self._alone_weight = 0
         self._timed: tuple[GroupableWrite, float, int] | None = None  # one of those, its start, and the weight then
         self._is_timed_final = False  # whether an answer has arrived since, which ends a wave of writes
-        self._group: WriteGroup | None = None  # the group that the held writes wait for
+        self._opened: WriteGroup | None = None  # the group that the first held write has opened
+        self._group: WriteGroup | None = None  # the complete group that the held writes wait for
+        self._started_s: float | None = None  # the `_waited_s` at its start, unless it is behind other writes
         self._reply = ""  # the reply subject of the latest group
-        self._gathering: Gathering | None = None  # the further writes that the held writes wait for
+        self._expected: tuple[int, int] | None = None  # the number and the weight of the writes for the next group
         self._timer: asyncio.TimerHandle | None = None  # ends the wait for the group, or for more writes
         self._is_check_due = False
 
@@ -112,14 +119,13 @@ class WriteGrouper:
         self.costs.reset()
         if self._group is not None:
             self._send_again(self._group, is_open=False)
-        self._send_held()
+        self._abandon_opened()
 
     def lose(self) -> None:
         """Forget all writes and measurements, because the connection has ended. The attempts end elsewhere."""
         self._stop_waiting()
         self._inbox.forget(self._reply)
-        self._held.clear()
-        self._held_weight = 0
+        self._hold([])
         self.costs.reset()
 
     def _check(self) -> None:
@@ -127,50 +133,99 @@ class WriteGrouper:
         self._is_check_due = False
         if self._group is not None:
             return
-        if self._gathering is not None:
-            self._wait(self._gathering)
-        elif 0 < self._held_weight < self.costs.fewest <= self._held_weight + self._alone_weight:
+        count, weight = len(self._held), self._held_weight
+        if self._expected is None and 0 < weight < self.costs.fewest:
             # The server is busy with earlier writes anyway, and their writers may write again.
-            self._gather(len(self._alone), self._alone_weight, self._alone_weight * self.costs.single_s)
-        else:
+            self._expected = count + len(self._alone), weight + self._alone_weight
+        expected_count, expected_weight = self._expected or (0, 0)
+        is_complete = count >= expected_count or weight >= expected_weight
+        if self._opened is not None:
+            if is_complete:
+                self._commit(self._opened)
+        elif is_complete or expected_weight < self.costs.fewest or (count and not self._open()):
             self._send_held()
 
-    def _gather(self, count: int, weight: int, wait_s: float) -> None:
-        """Wait for further writes of this number or this weight."""
-        until_s = perf_counter() + min(wait_s, LONGEST_GATHERING_S)
-        self._gathering = Gathering(len(self._held) + count, self._held_weight + weight, until_s)
-        self._wait(self._gathering)
+    def _open(self) -> bool:
+        """Open a batch with the first held write. Return False if nothing was sent."""
+        group, first = WriteGroup(drops_old=self._drops_old), self._held[0]
+        if not first.is_open() or not self._fits(self._held) or not group.add(first):
+            return False
+        self._start_timing()
+        self._listen(lambda _: self._commit(group))  # After a refusal, the server also refuses the commit.
+        try:
+            opening = group.opening(self._reply)
+            self._wire.expect_denial(opening[0], self._reply)
+            self._wire.ask([opening])
+        except AgentBusError:
+            return False
+        self._opened = group
+        self._set_timer(LONGEST_GATHERING_S, self._commit, group)
+        return True
 
-    def _wait(self, gathering: Gathering) -> None:
-        wait_s = self.costs.gathering_s(gathering, perf_counter(), len(self._held), self._held_weight)
-        if wait_s > 0:
-            cancel(self._timer)
-            self._timer = self._loop.call_later(wait_s, self._send_held)
-        else:
-            self._send_held()
+    def _commit(self, group: WriteGroup) -> None:
+        """Complete the opened group with the held writes."""
+        if group is not self._opened:
+            return
+        held = [write for write in self._held if write.is_open()]
+        if held[:1] == self._held[:1] and self._fits(held):
+            rest = held[1 + len(list(takewhile(group.add, held[1:]))) :]
+            if rest and group.weight < self.costs.fewest:  # The writes depend on each other.
+                self.costs.refuse_group(perf_counter())
+            elif len(group) > 1 and self._send_group(group):
+                self._hold(rest)
+                return
+        self._abandon_opened()
+
+    def _abandon_opened(self) -> None:
+        if self._opened is not None:
+            self._cancel(self._opened)
+        self._send_held()
+
+    def _cancel(self, group: WriteGroup) -> None:
+        """Without its last message, a batch would occupy one of the stream's places for 10 s."""
+        with suppress(AgentBusError):
+            self._wire.send(*group.cancellation())
+
+    def _fits(self, writes: list[GroupableWrite]) -> bool:
+        return sum([write.size for write in writes]) <= self._inbox.uploads.room
+
+    def _hold(self, writes: list[GroupableWrite]) -> None:
+        self._held = writes
+        self._held_weight = sum([write.weight for write in writes])
+
+    def _listen(self, receiver: Callable[[ApiReply], None]) -> None:
+        self._inbox.forget(self._reply)
+        self._reply = self._inbox.listen(receiver)
+
+    def _set_timer[*A](self, delay_s: float, callback: Callable[[*A], None], *arguments: *A) -> None:
+        cancel(self._timer)
+        self._timer = self._loop.call_later(delay_s, callback, *arguments)
+
+    def _start_timing(self) -> None:
+        self._started_s = None if self._alone else _waited_s()
 
     def _stop_waiting(self) -> None:
         cancel(self._timer)
         self._timer = None
+        self._opened = None
         self._group = None
-        self._gathering = None
+        self._expected = None
 
     def _send_held(self) -> None:
         """Send the held writes up to the end of the first group that pays."""
         self._stop_waiting()
         held = [write for write in self._held if write.is_open()]
-        may_group = self._held_weight >= self.costs.fewest
-        may_group = may_group and sum([write.size for write in held]) <= self._inbox.uploads.room
+        may_group = self._held_weight >= self.costs.fewest and self._fits(held)
         sent = 0
         while sent < len(held) and self._group is None:
             sent += self._send_first(held[sent:]) if may_group else self._send_each(held)
-        self._held = held[sent:]
-        self._held_weight = sum([write.weight for write in self._held])
+        self._hold(held[sent:])
 
     def _send_first(self, writes: list[GroupableWrite]) -> int:
         """Send the first writes that fit into one group, as a group if that pays. Return their number."""
         group = WriteGroup(drops_old=self._drops_old)
         joined = list(takewhile(group.add, writes))
+        self._start_timing()
         if group.weight >= self.costs.fewest and self._send_group(group):
             return len(joined)
         return self._send_each(joined or writes[:1])
@@ -190,20 +245,19 @@ class WriteGrouper:
 
     def _send_group(self, group: WriteGroup) -> bool:
         """Return False if nothing was sent, for example because one message is too large."""
-        sent_s = None if self._alone else perf_counter()
-        self._inbox.forget(self._reply)
-        self._reply = self._inbox.listen(lambda answer: self._receive(group, sent_s, answer))
+        self._listen(lambda answer: self._receive(group, answer))
         try:
             self._wire.expect_denial(group.last_subject, self._reply)
             self._wire.ask(group.questions(self._reply))
         except AgentBusError:
             return False
         self._inbox.uploads.sent(group.size)
+        self._opened = None
         self._group = group
-        self._timer = self._loop.call_later(ANSWER_S, self._give_up, group)
+        self._set_timer(ANSWER_S, self._give_up, group)
         return True
 
-    def _receive(self, group: WriteGroup, sent_s: float | None, answer: ApiReply) -> None:
+    def _receive(self, group: WriteGroup, answer: ApiReply) -> None:
         """Handle the answer to a group. A late acknowledgement still precedes the answers to the resent writes."""
         now = perf_counter()
         stored = _STORED.fullmatch(answer.body)
@@ -213,12 +267,20 @@ class WriteGrouper:
             for write, end in group.writes:
                 write.set_stored(stream, before + end)
             if group is self._group:
-                self._stop_waiting()
-                self.costs.time_group(now, None if sent_s is None else now - sent_s, group.weight)
-                self._gather(len(group.writes), group.weight, self.costs.group_s / 2)  # Its writers may write again.
+                self.costs.time_group(
+                    now, None if self._started_s is None else _waited_s() - self._started_s, group.weight
+                )
+                self._expect_writers(group)
         elif group is self._group:
             self.costs.refuse_group(now)
             self._send_again(group, is_open=answer.outcome is ApiOutcome.DENIED)
+
+    def _expect_writers(self, group: WriteGroup) -> None:
+        """Prepare the next group, because the writers of a stored group may write again."""
+        self._group = None
+        self._expected = len(self._held) + len(group.writes), self._held_weight + group.weight
+        self._set_timer(min(self.costs.group_s, LONGEST_GATHERING_S), self._send_held)
+        self._check()
 
     def _give_up(self, group: WriteGroup) -> None:
         self.costs.reset()
@@ -226,8 +288,12 @@ class WriteGrouper:
 
     def _send_again(self, group: WriteGroup, *, is_open: bool) -> None:
         """Send the writes of a group individually, before any later write."""
-        if is_open:  # Without its last message, the batch would occupy one of the stream's places for 10 s.
-            with suppress(AgentBusError):
-                self._wire.send(*group.cancellation())
+        if is_open:
+            self._cancel(group)
         self._send_each([write for write, _ in group.writes if write.is_open()])
         self._send_held()
+
+
+def _waited_s() -> float:
+    """Return a clock that stands still while this thread computes, because a group does not delay that work."""
+    return perf_counter() - thread_time()
