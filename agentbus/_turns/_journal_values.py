@@ -28,20 +28,19 @@ def number_of(value: Value) -> int:
     return int(value.key.rpartition(".")[2])
 
 
-async def read_values(store: Store, key: str) -> Sequence[Value]:
-    """Return the existing values of a journal in their order. Stale reads may leave out any of them."""
-    if not isinstance(store, Bucket):
-        return await store.entries(f"{key}.*")
-    last = await stream_of(store).newest(f"{key}.*")
-    if last is None or last.entry.deleted:
-        return []
-    if (count := number_of(last.entry)) > DIRECT_READS:
-        return await store.entries(f"{key}.*")
-    values: list[Value | None] = []
-    for first in range(0, count, CONCURRENT_READS):
-        numbers = range(first, min(first + CONCURRENT_READS, count))
-        values += await asyncio.gather(*(store.get(f"{key}.{number}") for number in numbers))
-    return [value for value in (*values, last.entry) if value is not None]
+async def read_values(store: Store, key: str, start: int = 0) -> Sequence[Value]:
+    """Return a journal's values from the number `start` on, in their order. Stale reads may leave out any of them."""
+    if isinstance(store, Bucket):
+        last = await stream_of(store).newest(f"{key}.*")
+        if last is None or last.entry.deleted or (count := number_of(last.entry)) < start:
+            return []
+        if count - start <= DIRECT_READS:
+            values: list[Value | None] = []
+            for first in range(start, count, CONCURRENT_READS):
+                numbers = range(first, min(first + CONCURRENT_READS, count))
+                values += await asyncio.gather(*(store.get(f"{key}.{number}") for number in numbers))
+            return [value for value in (*values, last.entry) if value is not None]
+    return [value for value in await store.entries(f"{key}.*") if number_of(value) >= start]
 
 
 async def delete_values(

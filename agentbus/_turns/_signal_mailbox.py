@@ -157,10 +157,15 @@ def taken_entry(step: StepId) -> StepId:
     return StepId(TAKEN + step.name, step.number)
 
 
-def taken_signals(journal: ReplayState) -> Iterator[tuple[StepId, TakenSignal]]:
-    """Yield the steps that have taken a signal, whether or not they have returned it."""
+def taken_signals(journal: ReplayState, key: str = "") -> Iterator[tuple[StepId, TakenSignal]]:
+    """Yield the steps that have taken a signal, whether or not they have returned it.
+
+    Args:
+        key: A `signal_key`. Entries that do not contain it are skipped without being decoded.
+    """
+    wanted = key.encode()
     for entry, outcome in journal.outcomes.items():
-        if entry.name.startswith(TAKEN):
+        if entry.name.startswith(TAKEN) and wanted in outcome:
             yield (
                 StepId(entry.name.removeprefix(TAKEN), entry.number),
                 TakenSignal(*decode_outcome(outcome, entry.name)),
@@ -174,7 +179,7 @@ def has_returned(journal: ReplayState, step: StepId) -> bool:
 
 def has_received(journal: ReplayState, key: str) -> bool:
     """Return whether a turn has received the signal with this `signal_key`."""
-    return any(taken.key == key and has_returned(journal, step) for step, taken in taken_signals(journal))
+    return any(taken.key == key and has_returned(journal, step) for step, taken in taken_signals(journal, key))
 
 
 def is_receiving(journal: ReplayState, signal_type: str) -> bool:

@@ -15,6 +15,7 @@ from ..transports._format_version import migration_time_s
 from ..transports._interface import last_confirmed
 from ._addresses import TurnAddress, plain_receipt_key, receipt_key, turn_digest, turn_topic
 from ._codec import TurnReceipt, decode
+from ._journal_cache import JournalCache
 from ._journal_store import JournalStore
 from ._journal_values import number_of
 from ._journal_writer import key_of
@@ -86,8 +87,7 @@ async def find_target(port: Port, mailbox: SignalMailbox, request_type: str) -> 
         # The turn may have been accepted, and even have left the log, since the first read.
         if not (turn := submitted.turn if submitted else await accepted_turn(bus, mailbox, request_type)):
             return None
-    journal = await bus.shared(JournalStore).journal(mailbox.agent, turn)
-    return SignalTarget(turn, await journal.read())
+    return SignalTarget(turn, await bus.shared(JournalCache).read(mailbox.agent, turn))
 
 
 async def is_open(bus: Bus, agent: str, turn: str) -> bool:
