@@ -6,14 +6,17 @@ that holds the current time in both attempts therefore counts as equal.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
 from datetime import date, datetime
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Any
 
 from google.protobuf.message import DecodeError, Message
 
 from ..._support._simulation_hooks import system_time_spans
+from ...declared._descriptor_compatibility import TIMESTAMP, is_repeated, map_fields
 from ...declared._sender_conflicts import ConflictingDeclaration, parser_for
 from ._model import Period, RecordedCall
 
@@ -21,7 +24,7 @@ TOLERANCE_S = 1.0
 """A time may have been rounded to whole seconds."""
 WHOLE_BYTES = 64 << 10
 _EARLIEST_S = 1e8
-"""Smaller numbers are no times, which spares a vector the check of each element."""
+"""Smaller numbers are no times, which spares most values of a large message their check."""
 _TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
 
 
@@ -51,17 +54,43 @@ def payload_digest(payload: bytes) -> bytes:
     return b"\x00" + blake2b(payload, digest_size=32).digest()
 
 
-def _holds_time(value: Any, period: Period) -> bool:
-    if isinstance(value, Message):
-        if value.DESCRIPTOR.full_name == "google.protobuf.Timestamp":
-            return is_current_time(_seconds(value), period)
-        return any(_holds_time(each, period) for each in _fields(value).values())
-    if hasattr(value, "keys"):
-        return any(_holds_time(value[key], period) for key in value)
-    if hasattr(value, "extend"):
-        is_small = len(value) > 0 and isinstance(value[0], int | float) and max(value) < _EARLIEST_S
-        return not is_small and any(_holds_time(each, period) for each in value)
-    return is_current_time(value, period)
+def _holds_time(message: Message, period: Period) -> bool:
+    numbers: list[float] = []
+    _collect_numbers(message.DESCRIPTOR, (message,), numbers)
+    ordered = sorted([each for each in numbers if each >= _EARLIEST_S])
+    # In each unit, the first number that is not too early for a span is the only one that needs a check.
+    places = (
+        bisect_left(ordered, start_s - TOLERANCE_S, key=lambda each, ticks=ticks: each / ticks)
+        for start_s, _ in (period, *system_time_spans())
+        for ticks in _TICKS_PER_SECOND
+    )
+    return any(is_current_time(ordered[place], period) for place in places if place < len(ordered))
+
+
+def _collect_numbers(descriptor: Any, messages: Iterable[Message], numbers: list[float]) -> None:
+    """Add the numbers and times in messages of one type. A field's type decides for all of its elements at once."""
+    if descriptor.full_name == TIMESTAMP:
+        numbers += map(_seconds, messages)
+        return
+    for message in messages:
+        for field, value in message.ListFields():
+            element, is_map, is_list = _layout(field)
+            if element is None:
+                continue
+            values = map(value.__getitem__, value) if is_map else value if is_list else (value,)
+            if element is float:
+                numbers += values
+            else:
+                _collect_numbers(element, values, numbers)
+
+
+@lru_cache(maxsize=4096)
+def _layout(field: Any) -> tuple[Any, bool, bool]:
+    """Return what a field holds, and whether in a map or a list. That is a descriptor, `float`, or None for text."""
+    entry = map_fields(field)
+    element = entry[1] if entry else field
+    is_text = element.cpp_type == element.CPPTYPE_STRING
+    return element.message_type or (None if is_text else float), entry is not None, is_repeated(field)
 
 
 def recorded_message(call: RecordedCall, like: Message) -> Message | None:
@@ -90,7 +119,7 @@ def differs_only_in_time(first: Message, first_period: Period, second: Message, 
         if one == other:
             return True
         if isinstance(one, Message):
-            if one.DESCRIPTOR.full_name == "google.protobuf.Timestamp":
+            if one.DESCRIPTOR.full_name == TIMESTAMP:
                 return are_equal(_seconds(one), _seconds(other))
             return are_equal(_fields(one), _fields(other))
         if hasattr(one, "keys"):
