@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from types import TracebackType
-from typing import Self
+from typing import Protocol, Self, runtime_checkable
 
 from ..errors import Conflict, Unauthorized
 from ..observability._loggers import get_logger
@@ -146,11 +146,14 @@ class Watch:
         self._pause()
         self._full = False
         after = self._after and self._revisions.sequence(self._after)
-        self._consumption = await self._transport.follow(
-            self._stream, (self._subject,), self._take, after=after, timeout_s=self._timeout_s
-        )
+        self._consumption = await self._consume(after)
         if self._full:  # the buffer filled up before `follow` returned
             self._pause()
+
+    async def _consume(self, after: int | None) -> Consumption:
+        return await self._transport.follow(
+            self._stream, (self._subject,), self._take, after=after, timeout_s=self._timeout_s
+        )
 
     def _take(self, message: StoredMessage) -> None:
         if self._full or len(self._waiting) >= self._most:
@@ -165,3 +168,30 @@ class Watch:
         if self._consumption is not None:
             self._consumption.stop()
             self._consumption = None
+
+
+@runtime_checkable
+class _HeaderFollowing(Protocol):
+    """A transport whose broker can leave out the bodies of the messages that `Transport.follow` delivers."""
+
+    async def _follow_parts(
+        self,
+        stream: str,
+        filters: Sequence[str],
+        receiver: Callable[[StoredMessage], None],
+        *,
+        after: int | None,
+        timeout_s: float,
+        headers_only: bool,
+    ) -> Consumption: ...
+
+
+class KeyWatch(Watch):
+    """A `Watch` for a reader that needs no values, so that they need not be downloaded. They may be empty."""
+
+    async def _consume(self, after: int | None) -> Consumption:
+        if not isinstance(transport := self._transport, _HeaderFollowing):
+            return await super()._consume(after)
+        return await transport._follow_parts(  # pyright: ignore[reportPrivateUsage]
+            self._stream, (self._subject,), self._take, after=after, timeout_s=self._timeout_s, headers_only=True
+        )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -11,7 +12,7 @@ from agentbus.errors import ConfigurationError, Conflict, PayloadTooLarge, Stora
 from agentbus.storage import Bucket, Delete, Entry, Put, Store, Watch
 from agentbus.transports._interface import StoredMessage
 
-from .conftest import Play, World
+from .conftest import NatsWorld, Play, World, played, serving
 
 if TYPE_CHECKING:
 
@@ -157,6 +158,29 @@ def test_no_increment_is_lost_when_the_broker_is(play: Play) -> None:
         assert 120 - len(unknown) <= int(entry.value) == entry.revision <= 120
 
     play(scenario)
+
+
+def test_keys_does_not_download_the_values(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes: list[int] = []
+    take = Watch._take
+
+    def record(self: Watch, message: StoredMessage) -> None:
+        sizes.append(len(message.body))
+        take(self, message)
+
+    async def scenario(world: World) -> None:
+        bucket = await opened(world)
+        for key in ("deleted", "empty", "large", "purged"):
+            await bucket.put(key, b"" if key == "empty" else bytes(50_000))
+        await bucket.delete("deleted")
+        await bucket.purge("purged")
+        assert await bucket.keys() == await bucket.keys(confirmed=False) == ("empty", "large")
+        assert set(sizes) == {0}
+        assert [len(entry.value) for entry in await bucket.entries()] == [0, 50_000]
+
+    monkeypatch.setattr(Watch, "_take", record)
+    with serving(tmp_path) as server:
+        asyncio.run(played(scenario, NatsWorld(server)))
 
 
 def test_keys_and_entries_by_pattern(play: Play) -> None:

@@ -650,6 +650,18 @@ class NatsTransport(DomainAccess):
         timeout_s: float = STORAGE_S,
     ) -> Consumption:
         """See `Transport.follow`."""
+        return await self._follow_parts(stream, filters, receiver, after=after, timeout_s=timeout_s, headers_only=False)
+
+    async def _follow_parts(
+        self,
+        stream: str,
+        filters: Sequence[str],
+        receiver: Callable[[StoredMessage], None],
+        *,
+        after: int | None,
+        timeout_s: float,
+        headers_only: bool,
+    ) -> Consumption:
         timeout_s = storage_timeout_s(self, timeout_s)
         self._consumers += 1
         pulled = may_pull(stream, filters, custom_permissions=self.has_custom_permissions)
@@ -665,6 +677,7 @@ class NatsTransport(DomainAccess):
             number=self._consumers,
             rng=self._rng,
             ended=self._consumption_ended,
+            headers_only=headers_only,
         )
         self._consumptions[following] = None
         try:
