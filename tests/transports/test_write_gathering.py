@@ -1,6 +1,7 @@
 """The next group opens while its writers compute, and takes all writes that arrive until it is open."""
 
 import asyncio
+import random
 from types import SimpleNamespace
 
 import pytest
@@ -9,6 +10,7 @@ from agentbus.transports.nats import _write_grouper
 from agentbus.transports.nats._jetstream_api_requests import ApiOutcome, ApiReply
 from agentbus.transports.nats._write_grouper import LONGEST_GATHERING_S, WriteGrouper
 from tests.entities.journal import simulated
+from tests.virtual_loop import run_virtually
 
 SYNC_S = 0.0025
 HALF_S = 2 * SYNC_S
@@ -20,7 +22,9 @@ class SlowStream:
 
     shares_syncs = True
 
-    def __init__(self, monkeypatch):
+    def __init__(self, monkeypatch, sync_s=SYNC_S, files_s=0.0):
+        self.sync_s = sync_s
+        self._files_s = files_s  # the time for the files in each half of a batch
         self.loop = asyncio.get_running_loop()
         self.stored = []  # the time and the size of each group or single write
         self.syncs = 0
@@ -31,10 +35,9 @@ class SlowStream:
         self._receivers = []
         self._count = 0
         monkeypatch.setattr(_write_grouper, "perf_counter", self.loop.time)
-        monkeypatch.setattr(_write_grouper, "thread_time", float)
         self.grouper = WriteGrouper(self, self, drops_old=False)
         for _ in range(2):
-            self.grouper.costs.time_singles(self.loop.time(), SYNC_S, 1, 0.0)
+            self.grouper.costs.time_singles(self.loop.time(), sync_s, 1, 0.0)
 
     def _current_link(self):
         return SimpleNamespace(rtt_s=1e-6)
@@ -52,7 +55,9 @@ class SlowStream:
 
     def _sync(self, count):
         self.syncs += count
-        self._busy_until_s = max(self._busy_until_s, self.loop.time()) + count * SYNC_S
+        self._busy_until_s = (
+            max(self._busy_until_s, self.loop.time()) + count * self.sync_s + count // 2 * self._files_s
+        )
         return self._busy_until_s
 
     def send(self, *_):
@@ -188,35 +193,40 @@ async def test_writes_that_depend_on_each_other_rarely_open_a_batch(sim, monkeyp
 
 
 async def run_turns(stream, width, count):
-    """Run turns that write six times, compute on one CPU in between, and also wait for another stream."""
+    """Run turns that write six times, and also wait for another stream. Each blocks the loop for 5 ms in all."""
 
     async def compute(seconds):
-        async with cpu:
-            await asyncio.sleep(seconds)
+        for _ in range(3):
+            stream.loop._jumping.now += seconds / 3 * rng.uniform(0.7, 1.3)
+            await asyncio.sleep(0)
 
     async def caller():
         for _ in range(count):
-            await compute(0.001)
-            if stream.grouper.is_grouping:
-                await stream.write(4)
-            else:
-                await stream.write()
-                await stream.write()
+            await compute(0.0006)
+            for weight in (4,) if stream.grouper.is_grouping else (1, 1):
+                await stream.write(weight)
             await compute(0.0005)
-            await asyncio.sleep(SYNC_S)
+            await asyncio.sleep(stream.sync_s * rng.uniform(1, 4) + 0.001)
+            await compute(0.0003)
             for _ in range(5):
                 await compute(0.0005)
                 await stream.write()
-            await compute(0.001)
+            await compute(0.0011)
+            await asyncio.sleep(0.002)
 
-    cpu = asyncio.Lock()
+    rng = random.Random(1)
     await asyncio.gather(*(caller() for _ in range(width)))
 
 
-@simulated
-async def test_sixteen_turns_keep_the_disk_busy_with_large_groups(sim, monkeypatch):
-    stream = SlowStream(monkeypatch)
-    start_s = stream.loop.time()
-    await run_turns(stream, 16, 10)
-    assert stream.syncs / 160 < 3
-    assert stream.syncs * SYNC_S > 0.9 * (stream.loop.time() - start_s)
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("sync_s", "width", "lowest_rate", "most_syncs"),
+    [(0.0023, 4, 60, 7), (0.0023, 16, 110, 2.5), (0.0023, 64, 160, 1.3), (0.0003, 8, 190, 7), (0.0003, 64, 185, 1.5)],
+)
+def test_concurrent_turns_settle_on_the_faster_kind_of_write(monkeypatch, sync_s, width, lowest_rate, most_syncs):
+    async def scenario():
+        stream = SlowStream(monkeypatch, sync_s, files_s=0.00225)
+        await run_turns(stream, width, 768 // width)
+        assert stream.syncs / 768 <= most_syncs
+
+    assert 768 / run_virtually(scenario()) > lowest_rate

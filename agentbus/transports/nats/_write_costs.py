@@ -21,7 +21,7 @@ NEVER = 1 << 30
 BATCH_SYNCS = 4
 """The number of syncs for an atomic batch."""
 BATCH_FILES_S = 0.001
-"""The assumed time for the temporary files of a batch. No batch is faster."""
+"""The assumed time for the temporary files of a batch, until a batch has been timed."""
 MARGIN = 1.25
 """The factor by which a group must be faster, because its writes also wait for each other."""
 SAMPLES = 5
@@ -35,7 +35,7 @@ class WriteCosts:
 
     Attributes:
         single_s: The seconds that the server needs for each unit of weight without a group.
-        group_s: The seconds for which the writers wait for a group.
+        group_s: The seconds from a group's first message to its acknowledgement.
         fewest: The lowest total weight for which a group is faster.
     """
 
@@ -75,7 +75,7 @@ class WriteCosts:
         """Record a stored group. `took_s` is None if the group has waited behind other writes."""
         self._refusals = max(0, self._refusals - 1)
         if took_s is not None:
-            self._groups.append(max(took_s, BATCH_FILES_S))
+            self._groups.append(took_s)
             self._group_timed_s = now
         self._estimate()
         single_s = min(self.single_s, self.group_s / BATCH_SYNCS)  # A higher estimate stems from a busy moment.

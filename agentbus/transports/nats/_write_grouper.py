@@ -33,7 +33,7 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import takewhile
-from time import perf_counter, thread_time  # The clock of uvloop has only milliseconds.
+from time import perf_counter  # The clock of uvloop has only milliseconds.
 
 from ..._concurrency._tasks import cancel
 from ...errors import AgentBusError
@@ -74,7 +74,7 @@ class WriteGrouper:
         self._is_timed_final = False  # whether an answer has arrived since, which ends a wave of writes
         self._opened: WriteGroup | None = None  # the group that the first held write has opened
         self._group: WriteGroup | None = None  # the complete group that the held writes wait for
-        self._started_s: float | None = None  # the `_waited_s` at its start, unless it is behind other writes
+        self._started_s: float | None = None  # when either group was started, unless it is behind other writes
         self._reply = ""  # the reply subject of the latest group
         self._expected: tuple[int, int] | None = None  # the number and the weight of the writes for the next group
         self._timer: asyncio.TimerHandle | None = None  # ends the wait for the group, or for more writes
@@ -202,7 +202,7 @@ class WriteGrouper:
         self._timer = self._loop.call_later(delay_s, callback, *arguments)
 
     def _start_timing(self) -> None:
-        self._started_s = None if self._alone else _waited_s()
+        self._started_s = None if self._alone else perf_counter()
 
     def _stop_waiting(self) -> None:
         cancel(self._timer)
@@ -267,9 +267,7 @@ class WriteGrouper:
             for write, end in group.writes:
                 write.set_stored(stream, before + end)
             if group is self._group:
-                self.costs.time_group(
-                    now, None if self._started_s is None else _waited_s() - self._started_s, group.weight
-                )
+                self.costs.time_group(now, None if self._started_s is None else now - self._started_s, group.weight)
                 self._expect_writers(group)
         elif group is self._group:
             self.costs.refuse_group(now)
@@ -292,8 +290,3 @@ class WriteGrouper:
             self._cancel(group)
         self._send_each([write for write, _ in group.writes if write.is_open()])
         self._send_held()
-
-
-def _waited_s() -> float:
-    """Return a clock that stands still while this thread computes, because a group does not delay that work."""
-    return perf_counter() - thread_time()
