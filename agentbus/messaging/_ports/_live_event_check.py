@@ -105,6 +105,9 @@ class LiveEventCheck:
 
     def is_needed(self, type_name: str, topic: str) -> bool:
         """Return whether the publisher of an event must await `verify`. This is called once for each frame."""
+        state = self._types.get(type_name)
+        if state is not None and not state.durable and READ_AHEAD_S < state.expires_s - self._bus.loop.time() < inf:
+            return False  # This usual case comes first, because matching the node's own patterns is slow.
         if type_name.startswith("agentbus.") or self._is_received_here(type_name, topic):
             return False
         state = self._state_of(type_name)

@@ -28,13 +28,17 @@ class EventPort(PortBase):
 
     events: dict[LaneKey, MessageBatch]
 
-    def post(self, message: Message, topic: str, hops: int, cause: AnyCause) -> bool:
+    def post(self, message: Message, topic: str, hops: int, cause: AnyCause, has_waited: bool = False) -> bool | None:
         """Publish an event. Return whether the caller must await `check_live_event` and the transport's `writable`.
+
+        While the bus has `held_types`, only return None, unless the caller `has_waited` for them.
 
         Raises:
             Unauthorized: The node's identity does not allow the event.
             NotConnected, PayloadTooLarge, HopLimitExceeded, SubjectError.
         """
+        if self.bus.held_types and not has_waited:
+            return None
         kind = type(message)
         key = (kind, topic, hops) if hops else (kind, topic) if topic else kind
         lane = self.events.get(key)
