@@ -224,3 +224,14 @@ async def test_idle_partition_stores_its_position_soon_only_if_that_matters(sim,
     assert (await position() > before) == is_stored
     await sim.sleep(60)
     assert await position() > before
+
+
+@pytest.mark.parametrize(("nodes", "ticks"), [("a", 4), ("ab", 16)])
+@simulated
+async def test_idle_copy_ticks_rarely_unless_it_must_watch_another_copy(sim, monkeypatch, nodes, ticks):
+    first, *_ = [await sim.node(name, agents=[Journal()]) for name in nodes]
+    await sim.sleep(2.1)
+    checks = []
+    monkeypatch.setattr(service_of(first).cycles, "check", lambda: checks.append(None))
+    await sim.sleep(4)
+    assert len(checks) == ticks

@@ -70,3 +70,14 @@ async def test_backlog_that_the_broker_withholds_is_found(sim, monkeypatch):
     await sim.sleep(41)
     await node.publish(Refund(), durable=True)
     await sim.until(lambda: backlog_of(worker) == 1, timeout_s=13)
+
+
+@simulated
+async def test_idle_handler_reads_the_state_of_the_log_rarely(sim, monkeypatch):
+    node = await sim.node("a", agents=[Clerk()])
+    await sim.sleep(45)
+    polls = []
+    (polled,) = node.bus.shared(BacklogPoller)._polled
+    monkeypatch.setattr(type(polled), "is_due", lambda *arguments: polls.append(arguments))
+    await sim.sleep(90)
+    assert len(polls) == 10
