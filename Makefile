@@ -27,7 +27,7 @@ MEASURING := tests/testing/test_many_seeds.py::test_a_thousand_seeds_keep_the_pr
 # These modules do no I/O, so `make coverage` requires higher coverage for them.
 PURE := agents/_decorators agents/_decorator_validation agents/_behavior_collection agents/_bidding_policies \
     agents/_behavior_specs agents/_supervision bidding/_award_rules bidding/_awarded_jobs bidding/_strategies \
-    bidding/_decision_history bidding/_job_records bidding/_contract_net bidding/_codec errors faults \
+    bidding/_decision_history bidding/_job_records bidding/_contract_net bidding/_terms bidding/_codec errors faults \
     messaging/_encoding/_inbound_message messaging/_pipeline/_batching messaging/_encoding/_frames \
     messaging/_encoding/_serialization observability/_counters peers runtime/_discovery_protocol \
     runtime/_behaviors/_mailbox _support/_subjects

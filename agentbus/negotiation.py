@@ -1,5 +1,5 @@
 """The terms on which a buyer offers a job."""
 
-from .bidding._contract_net import Terms
+from .bidding._terms import Terms
 
 __all__ = ["Terms"]

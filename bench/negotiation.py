@@ -50,7 +50,8 @@ from agentbus import Agent, Context, competitive, cooperative, hybrid, lowest_bi
 from agentbus.agents._behavior_specs import PolicySpec
 from agentbus.agents._bidding_policies import Past, PolicyState
 from agentbus.bidding._award_rules import Bid
-from agentbus.bidding._contract_net import Accept, Declined, Negotiation, Performed, Proposed, Terms, WinnerFailed
+from agentbus.bidding._contract_net import Accept, Declined, Negotiation, Performed, Proposed, WinnerFailed
+from agentbus.bidding._terms import Terms
 from agentbus.errors import Refused
 from agentbus.observability import Canvas
 from agentbus.policies import adaptive

@@ -14,7 +14,7 @@ from ..agents._handler_context import Context
 from ..agents._middleware import Middleware
 from ..agents._send_argument_validation import check_team, is_number, rule_of
 from ..bidding._award_rules import AwardRule
-from ..bidding._contract_net import invalid
+from ..bidding._terms import invalid
 from ..errors import AgentBusError, DeadlineExceeded, DefinitionError
 
 LONGEST_OFFER_S = 7 * 86400.0

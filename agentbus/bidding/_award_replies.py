@@ -11,7 +11,7 @@ from ..messaging._encoding._serialization import FAILURE_TYPE, as_error, is_reje
 from ..messaging._ports._reply_stream_reader import ChunkQueue, Item, StreamingCall
 from ..messaging._requests._pending_calls import RequestCall
 from ..messaging._requests._request_call import Responder
-from ._weighted_negotiation import name_of
+from ._terms import name_of
 
 
 class Buyer(Protocol):

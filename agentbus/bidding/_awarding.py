@@ -48,17 +48,14 @@ from ._codec import (
     Proposal,
     award,
 )
-from ._contract_net import (
-    Accept,
-    Event,
-    Terms,
-)
+from ._contract_net import Accept, Event
 from ._decision_history import JobKey, job_id
 from ._job_queue import JobQueue
 from ._job_records import LOOK_S, JobRecords, KnownBidders
 from ._move_planning import WaitingJob
 from ._standing_offer import Move, StandingOffer
-from ._weighted_negotiation import name_of, peer_of, quarantine_refusal
+from ._terms import Terms, name_of, peer_of
+from ._weighted_negotiation import quarantine_refusal
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger

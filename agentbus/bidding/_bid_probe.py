@@ -6,7 +6,7 @@ from ..errors import AgentBusError
 from ..messaging._bus import Bus
 from ..messaging._requests._pending_calls import RequestCall
 from ._codec import PROPOSAL
-from ._weighted_negotiation import key_of
+from ._terms import key_of
 
 PROBE_S = 3.0
 """Seconds for which a probe waits for silent workers."""

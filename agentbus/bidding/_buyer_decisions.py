@@ -16,7 +16,7 @@ from ._award_replies import ResultStream
 from ._awarded_jobs import Winner
 from ._contract_net import Accept, Negotiation
 from ._decision_history import DecisionHistory, JobKey
-from ._weighted_negotiation import name_of
+from ._terms import name_of
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger

@@ -35,7 +35,7 @@ from ..wire.v1.negotiation_pb2 import (
     WorkerReport,
 )
 from ._award_rules import Ranked, from_fields
-from ._contract_net import Terms
+from ._terms import Terms
 
 __all__ = [
     "AWARD",

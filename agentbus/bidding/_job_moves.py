@@ -43,7 +43,7 @@ from ._contract_net import (
 )
 from ._move_planning import WaitingJob
 from ._standing_offer import MAX_DEATHS
-from ._weighted_negotiation import key_of, name_of
+from ._terms import key_of, name_of
 
 REPEATED_BYTES = 64 << 10
 """A larger call is not repeated while bidders are silent, because it may still be in transit."""

@@ -27,7 +27,7 @@ from ._move_planning import WaitingJob
 from ._offer_window import OfferWindow
 from ._rebalancing import AskForQuotes, Rebalancer
 from ._sampling import BidderPool
-from ._weighted_negotiation import key_of
+from ._terms import key_of
 
 DEMAND_S = 0.25
 """Seconds between two announcements."""

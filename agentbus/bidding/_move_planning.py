@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from ._award_rules import Bid
 from ._codec import JobQuote
 from ._standing_offer import StandingOffer
-from ._weighted_negotiation import name_of
+from ._terms import name_of
 
 UNKNOWN_JOB_S = 1.0
 """The duration that is assumed for a job while its worker has finished none. It only breaks ties."""

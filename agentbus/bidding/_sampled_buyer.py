@@ -20,7 +20,7 @@ from ._codec import Award, CallForProposals, Rejection
 from ._job_moves import LaterCall
 from ._offer_window import MAX_BYTES
 from ._sampling import SampledOffer
-from ._weighted_negotiation import key_of, name_of, peer_of
+from ._terms import key_of, name_of, peer_of
 
 
 class _DirectCall[R: Message](LaterCall):

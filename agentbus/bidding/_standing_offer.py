@@ -24,7 +24,8 @@ from types import MappingProxyType
 from .._support._failure_classification import FATAL, REMOTE_REFUSAL
 from ..errors import AgentBusError, AllFailed, Busy, Refused
 from ._award_rules import Bid, ranks_by_price
-from ._contract_net import Accept, CallAgain, Candidate, Effect, invalid
+from ._contract_net import Accept, CallAgain, Candidate, Effect
+from ._terms import invalid
 from ._weighted_negotiation import WeightedNegotiation
 
 SILENT_BIDDERS_S = 10.0

@@ -27,7 +27,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
-from ._contract_net import Terms
+from ._terms import Terms
 
 REMEMBER = 64
 """The number of past bids that a policy stores. It is small so that a strategy follows a changing market."""

@@ -17,8 +17,8 @@ from agentbus import Agent, Context, competitive, cooperative, hybrid, on
 from agentbus.agents._agent import again
 from agentbus.agents._behavior_specs import Endpoint, PolicySpec
 from agentbus.agents._bidding_policies import PolicyState, reluctance
-from agentbus.bidding._contract_net import Terms
 from agentbus.bidding._strategies import RAISE, Past, Strategy, adaptive, truthful
+from agentbus.bidding._terms import Terms
 from agentbus.errors import AgentNotFound, ConfigurationError, DefinitionError, HandlerFailed, InvalidBid, Refused
 from examples.couriers.v1.couriers_pb2 import Delivery, Receipt
 

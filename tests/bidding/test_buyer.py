@@ -21,8 +21,9 @@ from agentbus.bidding._award_rules import best, lowest_bids
 from agentbus.bidding._awarded_jobs import Contract
 from agentbus.bidding._buyer import CALLS_PER_FRAME
 from agentbus.bidding._codec import AWARD, CALL, JOB_RETURNED, REJECTION, Award, CallForProposals, Proposal, Rejection
-from agentbus.bidding._contract_net import Negotiation, Terms
+from agentbus.bidding._contract_net import Negotiation
 from agentbus.bidding._job_records import JobRecords
+from agentbus.bidding._terms import Terms
 from agentbus.errors import (
     AllFailed,
     Busy,

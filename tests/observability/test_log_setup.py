@@ -221,3 +221,47 @@ def test_colours_are_for_terminals_only(out: bool, err: bool, coloured: bool) ->
     else:
         assert "agent" in said
         assert "hall" in said
+
+
+LATE_IMPORT = """
+import logging, sys
+from agentbus._text._secret_masking import register_url_credentials
+from agentbus.observability import configure
+from agentbus.observability._loggers import get_logger
+
+class Card:
+    def __structlog__(self):
+        return "a card"
+
+def speak(log):
+    log.debug("quiet")
+    log.warn("paid %d", 7, card=Card(), kind=int, url="nats://ada:hushhush@host")
+    try:
+        raise ValueError("deep")
+    except ValueError as error:
+        log.exception("failed")
+        log.error("failed", exc_info=error)
+    logging.getLogger("mine").info("plain", extra={"level": 1})
+
+register_url_credentials("nats://ada:hushhush@host")
+assert configure("debug", json=True) and configure("info", json=True)
+early = get_logger("agentbus", node="n")
+assert not early.is_enabled_for(logging.DEBUG)
+speak(early)
+assert "structlog" not in sys.modules and "rich" not in sys.modules
+import structlog
+speak(early)
+speak(structlog.get_logger("agentbus").bind(node="n"))
+"""
+
+
+@pytest.mark.slow
+def test_json_lines_are_the_same_before_and_after_the_program_imports_structlog() -> None:
+    done = subprocess.run([sys.executable, "-c", LATE_IMPORT], cwd=ROOT, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == (0, ""), done.stderr
+    assert "hushhush" not in done.stderr
+    lines = [list((json.loads(line) | {"timestamp": ""}).items()) for line in done.stderr.splitlines()]
+    assert lines == lines[:4] * 3
+    assert [dict(line)["level"] for line in lines[:4]] == ["warning", "error", "error", "info"]
+    assert (dict(lines[0])["event"], dict(lines[0])["card"]) == ("paid 7", "a card")
+    assert dict(lines[1])["exception"].endswith("ValueError: deep")

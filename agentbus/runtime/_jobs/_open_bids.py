@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from google.protobuf.message import Message
 
-from ...bidding._contract_net import Terms
 from ...bidding._decision_history import JobKey
+from ...bidding._terms import Terms
 
 OPEN = 4096
 """The number of open bids, and of remembered awards, for each behavior."""

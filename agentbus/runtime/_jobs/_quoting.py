@@ -10,7 +10,7 @@ from ...agents._bidding_policies import Decision
 from ...bidding._codec import DecodedCall, JobInquiry, JobQuote, WorkerReport
 from ...bidding._decision_history import JobKey
 from ...bidding._strategies import adaptive
-from ...bidding._weighted_negotiation import key_of
+from ...bidding._terms import key_of
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import full_name
 from ._job_holder import JobHolder
