@@ -54,10 +54,10 @@ class TurnFinder:
 
     async def unfinished(self) -> list[TurnSummary]:
         """Return the turns that have not ended, starting with the turn that has been silent longest."""
-        journals = list((await self._last_numbers(f"{self._agent}.turns.*")).items())
+        journals = await self._journals(f"{self._agent}.turns.*")
         found: list[TurnSummary] = []
         for first in range(0, len(journals), CONCURRENT_READS):
-            reads = (summarize(self.bucket, key, last) for key, last in journals[first : first + CONCURRENT_READS])
+            reads = (summarize(self.bucket, key) for key in journals[first : first + CONCURRENT_READS])
             found += [each for each in await asyncio.gather(*reads) if each and each.state in UNFINISHED]
         return sorted(found, key=lambda each: each.changed_s)
 
@@ -112,22 +112,17 @@ class TurnFinder:
 
     async def _with_id(self, agent: str, turn: str) -> list[TurnSummary]:
         found: list[TurnSummary] = []
-        for key, last in (await self._last_numbers(key_of(agent, turn))).items():
+        for key in await self._journals(key_of(agent, turn)):
             first = await self.bucket.get(f"{key}.0")
             if first and (joined := decode_joined(first.value, f"turn {turn}")):
                 found += await self._with_id(key.partition(".")[0], joined)
-            elif summary := await summarize(self.bucket, key, last, turn):
+            elif summary := await summarize(self.bucket, key, turn=turn):
                 found.append(summary)
         return found
 
-    async def _last_numbers(self, journals: str) -> dict[str, int]:
-        """Return the number of the last value of each journal that matches a pattern."""
-        numbers: dict[str, int] = {}
-        for key in await self._keys(f"{journals}.*"):
-            journal, _, number = key.rpartition(".")
-            if number.isdecimal():
-                numbers[journal] = max(numbers.get(journal, 0), int(number))
-        return numbers
+    async def _journals(self, pattern: str) -> list[str]:
+        """Return the keys of the matching journals. Only first values are listed, because a journal can be long."""
+        return [key.removesuffix(".0") for key in await self._keys(f"{pattern}.0")]
 
     async def _keys(self, pattern: str) -> list[str]:
         """Return the matching keys without reading their values. They include recently deleted keys."""

@@ -9,10 +9,11 @@ from typing import NamedTuple
 from .._text._secret_masking import mask_credentials
 from ..errors import TurnCancelled
 from ..storage._key_value_bucket import Bucket
-from ..storage._store_access import backend_of
+from ..storage._store_access import stream_of
 from ._addresses import TurnAddress
 from ._codec import FailedTurn, TurnReceipt, TurnRecord, decode
 from ._failed_turns import describe_error
+from ._journal_values import number_of
 from ._journal_writer import key_of
 from ._machine import CallOutage, Entry, TurnClaimed, TurnEnded, TurnRetried
 from ._parked_turns import wait_key
@@ -132,12 +133,12 @@ def summarize_journal(
     )
 
 
-async def summarize(bucket: Bucket, key: str, last: int, turn: str = "") -> TurnSummary | None:
-    """Describe the journal whose last value has the number `last`.
+async def summarize(bucket: Bucket, key: str, last: int | None = None, turn: str = "") -> TurnSummary | None:
+    """Describe the journal whose last value has the number `last`. By default, the broker finds that value.
 
     Without `turn`, the result is None for an ended turn, which then costs only one read.
     """
-    newest = await backend_of(bucket).latest(f"{key}.{last}", confirmed=False)
+    newest = await stream_of(bucket).newest(f"{key}.{'*' if last is None else last}")
     if newest is None or newest.entry.deleted:
         return None
     progress = progress_in(decode(newest.entry.value, key))
@@ -145,7 +146,7 @@ async def summarize(bucket: Bucket, key: str, last: int, turn: str = "") -> Turn
         return None
     head = TurnRecord.FromString(first.value)
     receipt = await _receipt_in(bucket, head)
-    if not is_turn(head, last, receipt):
+    if not is_turn(head, number_of(newest.entry), receipt):
         return None
     second = await bucket.get(f"{key}.1")
     claimed = claimed_method(decode(second.value, key)) if second else None
