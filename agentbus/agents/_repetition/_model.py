@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
+from math import inf
 from typing import NamedTuple
 
 from ...messaging._durable._retry_policy import Attempts
@@ -80,6 +81,7 @@ class RecordedCall:
         answered_s: The Unix time of the latest reply, which may have renewed the request's receipt.
         stream, sequence: Where the broker has stored an event, if it has acknowledged that. A retry then skips it.
         declaration, reply_declaration: How the release that has stored `payload` or `reply` declares its type.
+        expires_s: The Unix time from which the broker may accept this attempt's event again. It is not stored.
     """
 
     number: int
@@ -97,6 +99,7 @@ class RecordedCall:
     sequence: int = 0
     declaration: bytes = b""
     reply_declaration: bytes = b""
+    expires_s: float = inf
 
     @property
     def must_be_repeated(self) -> bool:

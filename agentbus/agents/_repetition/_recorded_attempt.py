@@ -42,6 +42,7 @@ from ._running import RUNNING, OutgoingCall
 from ._stop_errors import (
     differing_call,
     dropped_call,
+    expired_receipt,
     skipped_call,
     undone_call,
     undone_work,
@@ -214,6 +215,8 @@ class RecordedAttempt:
             self._restore_answers(call, answers)
         elif self._is_earlier(call) and call not in self._refusals and call.has_answer:
             return self._recorded_answer(call, outgoing, content)
+        if not call.sequence and call.expires_s <= self._clock():
+            raise self.stop(expired_receipt(str(call.route)))
         is_first = not self._is_earlier(call) and call not in self._failed
         had_effect = call.has_effect and not is_first
         report = SentCall(is_first, outgoing.reply_type is not None, partial(self._note_failure, call), content)
@@ -238,7 +241,7 @@ class RecordedAttempt:
             with suppress(ValueError):
                 SENT_CALL.reset(before)
         call.receiver = report.receiver
-        await self._record_result(call, result, report.effect)
+        await self._record_result(call, result, report)
         if answers is not None:
             await self._record_answers(call, answers, had_effect=had_effect, has_returned=True)
         return result
@@ -425,14 +428,15 @@ class RecordedAttempt:
         call.refusal = serialize(to_failure(error))
         await self._store.save(self.record)
 
-    async def _record_result(self, call: RecordedCall, result: object, effect: ReplyEffect) -> None:
+    async def _record_result(self, call: RecordedCall, result: object, report: SentCall) -> None:
+        effect = report.effect
         self._failed.discard(call)
         self.record.changed.add(call)
         call.answered_s = self._clock()
         if isinstance(result, Stored) and not call.sequence:
             call.stream = result.stream
             call.sequence = result.sequence
-            if self.saves_positions:
+            if self.saves_positions or (call.route.id and report.needs_position):
                 with suppress(StorageFailed, NotConnected):  # The event is stored, so its `publish` must not fail.
                     await self._store.save(self.record)
         if effect is ReplyEffect.POSSIBLE:

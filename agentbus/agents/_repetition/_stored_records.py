@@ -2,6 +2,10 @@
 
 An attempt that may be a repetition reads the record before it starts. Each other attempt starts with an empty record.
 If that was wrong, or if two attempts run at once, the compare-and-set of a write fails before the call is made.
+
+With identities, a chosen id belongs to the publisher's name, so a receiver cannot recognize the event of a successor
+with another name. The record therefore stores the position of such an event at once. If the position is missing, only
+the broker can recognize the repetition, and the work stops once the duplicate window has passed.
 """
 
 from __future__ import annotations
@@ -9,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 
 from ...errors import AgentBusError, Conflict, SchemaMismatch, StorageFailed, Unauthorized
 from ...messaging._durable._burial import REST_TYPE
@@ -27,6 +32,7 @@ from ...messaging._durable._records._scope import LIVE_TTL_S, InheritedRecords, 
 from ...messaging._durable._records._sealing import RecordSeal
 from ...messaging._durable._records._stream import RecordStream
 from ...messaging._durable._records._sweeper import Leftovers, RecordSweeper
+from ...messaging._encoding._idempotency import derived_id
 from ...messaging._encoding._serialization import serialize, to_failure
 from ...messaging._ports._sending_port import Port
 from ...messaging._requests._sent_call import SENT_CALL
@@ -42,6 +48,8 @@ TRIES = 16
 """How often a write is repeated after a conflict with a write that has changed nothing that matters."""
 NOTICED_BYTES = 4 << 10
 """A larger event might not fit into one message of the log."""
+WINDOW_SHARE = 0.9
+"""The rest of the duplicate window is left for the write, and for the difference between two clocks."""
 
 
 class StoredRecords:
@@ -140,6 +148,8 @@ class StoredRecords:
             if decision.resolution is not None and (work.is_stopped or work.unverified_writer):
                 work.resolve(decision.resolution)
         work.is_stopped = False
+        for call, expires_s in self._unconfirmed_events(work):
+            call.expires_s = expires_s
         if work.former_letter is not None:
             self._known = frozenset(work.calls())
         if work.is_undone_by_hook:
@@ -150,6 +160,15 @@ class StoredRecords:
             self.stop_error = expired_receipt(expiry.call)
         if self.stop_error is not None:
             raise self.stop_error
+
+    def _unconfirmed_events(self, work: WorkRecords) -> list[tuple[RecordedCall, float]]:
+        """Return the events that another name may have published with `id=`, each with its `expires_s`."""
+        if not self.predecessors - {self._port.source}:
+            return []
+        window_s = WINDOW_SHARE * self._bus.shared(RecordStream).streams.limits.duplicate_window_s
+        calls = (call for call in work.calls() if call.route.verb == "publish" and call.route.id and call.has_effect)
+        unconfirmed = (call for call in calls if not call.sequence and call.period.end_s > work.forced_s)
+        return [(call, call.period.end_s + window_s) for call in unconfirmed]
 
     async def begin_hook(self) -> None:
         """Prepare the records of work that has failed for the last time for its `@on_final_failure` hook."""
@@ -186,7 +205,9 @@ class StoredRecords:
             return LetterRecord()
         work = work.listed()
         sealed = (await self._open_log()).export(encode_work(work))
-        until_s, risk = self._unidentified or await first_expiry(self._port, work) or (0.0, "")
+        expiries = [CallExpiry(time_s, str(call.route)) for call, time_s in self._unconfirmed_events(work)]
+        expiry = min(filter(None, [*expiries, await first_expiry(self._port, work)]), default=None)
+        until_s, risk = self._unidentified or expiry or (0.0, "")
         return LetterRecord(sealed, until_s, risk, is_undone=work.is_undone_by_hook)
 
     # -- reading -------------------------------------------------------------------------------------------------------
@@ -262,12 +283,13 @@ class StoredRecords:
             self.work.unverified_writer = "?"
             return
         is_chosen = (event.headers or {}).get(WORK_HEADER, "").endswith(" id")
-        route = Route("publish", frame.type, self._bus.subjects.topic(event.subject), frame.stable_id.hex() * is_chosen)
+        # The chosen id itself is unknown, so `_find_noticed` matches a retry's event by the id in its frame.
+        name = derived_id(frame.stable_id, frame.payloads[0]).hex() if is_chosen else ""
+        route = Route("publish", frame.type, self._bus.subjects.topic(event.subject), name)
         sent_s = frame.time_us / 1e6
         call = self.record("").add(route, b"" if is_chosen else frame.payloads[0], Period(sent_s - 2 * BUSY_S, sent_s))
-        if not is_chosen:  # The chosen id itself is unknown, so no call of a retry can be skipped for it.
-            call.stream = stream
-            call.sequence = event.sequence
+        call.stream = stream
+        call.sequence = event.sequence
         if opened is None:
             return
         self.predecessors = frozenset([opened.source])
@@ -282,12 +304,17 @@ class StoredRecords:
 
     async def save(self, record: CallRecord) -> None:
         """See `RecordStore`. Concurrent calls share a write."""
+        sending = SENT_CALL.get()
+        if sending is not None and record.calls and record.calls[0].route.id:
+            sending.find_published = partial(_find_noticed, record.calls[0])
         if self.work.former_letter is not None and self.work.hook is None:
             self._check_former_letter(record)
         if self.stop_error is not None:
             raise self.stop_error
         self._unsaved[record.path] = record
         if self._saves or not await self._is_noticed(record):
+            if sending is not None:
+                sending.needs_position = self._bus.guard is not None
             await self._bus.track_write(self._flush())
 
     def _check_former_letter(self, record: CallRecord) -> None:
@@ -368,6 +395,12 @@ class StoredRecords:
             record.changed.clear()
         self._unsaved.clear()
         return content
+
+
+def _find_noticed(first: RecordedCall, event_id: bytes) -> Stored | None:
+    """Return the position of an event if it is the work's first call, which `_add_noticed` has recorded."""
+    is_equal = first.sequence and first.route.id == event_id.hex()
+    return Stored(stream=first.stream, sequence=first.sequence, duplicate=True) if is_equal else None
 
 
 def is_final_failure(error: Exception, records: StoredRecords | None) -> bool:

@@ -35,9 +35,10 @@ class SentCall:
         effect: The receiver's report, which is set before the call returns its reply or raises its error.
         receiver: The agent that has received a request. It is set at the same time, if it is known.
         published: Where an earlier attempt has stored the event, which is then not stored again.
-        find_published: Returns that position for an event's id, in a dead letter of an earlier format.
+        find_published: Returns that position for an event's id, if the record has the event under no other name.
         headers: The headers with which the event must be stored.
         predecessors: The agents that have made earlier attempts at this work, and may have published the event.
+        needs_position: Whether the record must store the event's position as soon as it is known.
     """
 
     is_first: bool
@@ -50,6 +51,7 @@ class SentCall:
     find_published: Callable[[bytes], Stored | None] | None = None
     headers: Headers | None = None
     predecessors: frozenset[str] = frozenset()
+    needs_position: bool = False
 
 
 SENT_CALL: ContextVar[SentCall | None] = ContextVar("agentbus_sent_call", default=None)

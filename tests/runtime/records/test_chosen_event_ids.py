@@ -2,7 +2,8 @@
 
 import pytest
 
-from agentbus import Agent, on_start
+from agentbus import Agent, Refused, on_start
+from agentbus.messaging._ports._chosen_event_ids import ChosenEvent
 from agentbus.testing import Simulation
 
 from .shop import Entry, Shop, guard, hang
@@ -70,3 +71,58 @@ def test_copy_from_a_member_that_has_not_attempted_the_work_does_not_replace_the
 
     Simulation(seed=1).run(scenario)
     assert duplicates == [False]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "orders"), [("handler", "a"), ("job", "a"), ("handler", "ab")])
+def test_successor_does_not_repeat_the_event_after_the_duplicate_window(kind, orders):
+    async def scenario(sim):
+        async def work(ctx, run):
+            await ship(ctx, shop.order_id)
+            if run == len(orders):
+                await hang()
+
+        shop = Shop(sim, kind, work, enrolled=True)
+        await shop.start(*orders)
+        await sim.until(lambda: shop.runs == len(orders))
+        await sim.sleep(0.1)
+        sim.forget_message_ids()
+        await shop.replace_worker(len(orders), name="other")
+        await sim.sleep(60)
+        return shop.runs > len(orders), await shop.texts()
+
+    assert Simulation(seed=1).run(scenario) == (True, [*orders])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "pause_s", "stops"), [("other", 0, False), ("other", 125, True), ("worker", 125, False)]
+)
+def test_late_successor_with_another_name_stops_if_the_event_was_not_confirmed(name, pause_s, stops, monkeypatch):
+    runs = []
+    store = ChosenEvent.store
+
+    async def store_and_hang(*arguments):
+        stored = await store(*arguments)
+        return await hang() if runs == [1] else stored
+
+    monkeypatch.setattr(ChosenEvent, "store", store_and_hang)
+
+    async def scenario(sim):
+        async def work(ctx, run):
+            runs.append(run)
+            await sim.sleep(pause_s if run == 2 else 0)
+            await ship(ctx)
+
+        shop = await Shop(sim, "handler", work, enrolled=True).start()
+        await shop.replace_worker(name=name)
+        await sim.sleep(pause_s + 45)
+        assert await shop.texts() == ["o"]
+        assert bool(await shop.web.dead_letters.ls()) == stops
+        if stops:
+            with pytest.raises(Refused, match="--force"):
+                await shop.retry()
+            await shop.retry(force=True)
+            assert await shop.texts() == ["o", "o"]
+
+    Simulation(seed=1).run(scenario)

@@ -73,7 +73,7 @@ def test_event_of_a_busy_handler_is_its_own_record(signed, differs):
     assert Simulation(seed=1, signed=signed).run(scenario) == ["a", "b", "c"]
 
 
-def test_event_with_a_chosen_id_and_without_a_record_makes_a_late_successor_stop():
+def test_late_successor_skips_an_event_with_a_chosen_id_and_without_a_record():
     async def scenario(sim):
         async def work(ctx, run):
             await ctx.publish(Entry(text=shop.order_id), durable=True, id=shop.order_id)
@@ -87,7 +87,9 @@ def test_event_with_a_chosen_id_and_without_a_record_makes_a_late_successor_stop
         sim.crash("n1")
         await sim.skip(60 * 3600)
         await shop.add_worker()
-        assert "--force" in (await shop.letter()).reason
+        await sim.sleep(45)
+        assert shop.runs == 3
+        assert not await shop.web.dead_letters.ls()
         return await shop.texts()
 
     assert Simulation(seed=1, limit_s=1e6).run(scenario) == ["a", "b"]
