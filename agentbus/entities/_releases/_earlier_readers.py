@@ -17,6 +17,7 @@ from ...agents._agent_and_node_views import AgentView
 from ...errors import Unauthorized
 from ...messaging._durable._reader_records import ReaderRecord, ReaderRecords
 from ...messaging._encoding._serialization import full_name
+from ...runtime._durable._replaced_entities import refusal_after_agent
 from ...storage._declarations import Refusal
 from ...storage._pending_write import REFUSALS
 from ...storage.leases._leader_election import BUCKET
@@ -75,6 +76,13 @@ class EarlierReaders:
             return refusal
         await self._warn_of_skipped_events(handlers)
         return self._cutovers(handlers, await agents.handled_letters(), log.time_s)
+
+    async def refusal_of_return(self, reached: int) -> Refusal | None:
+        """Return a refusal if an ordinary agent has replaced the entity, which has read the log up to `reached`."""
+        with suppress(Unauthorized):
+            patterns = self._patterns(self._release.methods)
+            return await refusal_after_agent(self._host, self._store.streams, patterns, reached)
+        return None
 
     def _patterns(self, methods: Iterable[EntityMethod]) -> list[str]:
         return sorted({pattern for each in methods for pattern in patterns_of(each.entry, self._subjects)})

@@ -113,6 +113,7 @@ class HandlerRecords:
         results: The descriptors of the messages that each agent's steps have returned in this process.
         recorders: The running recorders, by the agent's name.
         start_after: The start of each consumer that does not exist yet. The check of the release sets it.
+        entity_positions: The position of the entity that each consumer replaces. That check sets it too.
         first_consumers: The consumers of the agents with which the node starts, which have no records at first.
     """
 
@@ -122,6 +123,7 @@ class HandlerRecords:
         self.results: dict[str, dict[str, Any]] = {}
         self.recorders: dict[str, HandlerRecorder] = {}
         self.start_after: dict[str, int] = {}
+        self.entity_positions: dict[str, int] = {}
         self.first_consumers: set[str] = set()
 
     async def store(self) -> None:
@@ -212,6 +214,12 @@ class HandlerRecorder:
         record = AgentHandlers(
             consumers=current, former_consumers=former[:MAX_FORMER_HANDLERS], results=previous.results
         )
+        record.choices.update({each.consumer: each.spec.start_from for each in self._handlers if each.spec.start_from})
+        for names, known in (
+            (record.former_consumers, previous.entity_positions),
+            (current, self._shared.entity_positions),
+        ):
+            record.entity_positions.update({name: known[name] for name in names if name in known})
         results = {name: known_descriptor(name) for name in previous.results} | self._shared.results.get(
             self._agent, {}
         )

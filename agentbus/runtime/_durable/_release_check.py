@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress
+from dataclasses import replace
 from math import inf
 
 from google.protobuf.message import DecodeError
@@ -65,6 +66,8 @@ class _HandlerCheck:
         position = await position_of(self._bus.transport, self._streams.log, handler.consumer)
         if handler.method is None:
             refusal = await refusal_of_new_type(self._host, self._streams, handler, self._record)
+            if refusal is None and position is None:
+                refusal = await self._refusal_of_leftover()
             return refusal or await self._refusal_of_events(position)
         if position is None:
             return None
@@ -74,6 +77,25 @@ class _HandlerCheck:
             or await self._misread_replies()
         )
 
+    async def _refusal_of_leftover(self) -> upward.Refusal | None:
+        """Check a new consumer without its `start_from` if a handler that this release drops had the same option."""
+        choice = self._handler.spec.start_from
+        if self._record is None or choice not in (OLDEST, NEW):
+            return None
+        kept = {each.consumer for each in durable_handlers(self._host)}
+        dropped = [name for name, option in self._record.choices.items() if option == choice and name not in kept]
+        record = AgentHandlers(consumers=sorted(dropped))
+        handler = self._handler._replace(spec=replace(self._handler.spec, start_from=None))
+        found = await refusal_of_new_type(self._host, self._streams, handler, record)
+        found = found or await ReplacedHandlers(self._host, self._streams, handler, record).start_of_new()
+        if isinstance(found, int):
+            return None
+        return upward.Refusal(
+            f'{found.cause}, and its `start_from="{choice}"` may be left from the previous release',
+            "Remove the option, or name the replaced durable name in it. If the option is meant for this change too, "
+            "first deploy the previous release without it.",
+        )
+
     async def _refusal_of_events(self, position: DetailedPosition | None) -> upward.Refusal | None:
         handler = self._handler
         replaced = ReplacedHandlers(self._host, self._streams, handler, self._record)
@@ -81,13 +103,13 @@ class _HandlerCheck:
             refusal = await replaced.refusal_of_existing(position)
             return (
                 refusal
-                or await refusal_after_entity(self._host, self._streams, handler, position.reached, is_new=False)
+                or await refusal_after_entity(self._host, self._streams, handler, self._record, position)
                 or await self._misread_events(handler.consumer, position)
             )
         start = await replaced.start_of_new()
         if not isinstance(start, int):
             return start
-        if refusal := await refusal_after_entity(self._host, self._streams, handler, start, is_new=True):
+        if refusal := await refusal_after_entity(self._host, self._streams, handler, self._record, start):
             return refusal
         self._bus.shared(HandlerRecords).start_after[handler.consumer] = start
         if handler.spec.start_from in (None, OLDEST, NEW):

@@ -19,7 +19,7 @@ from ...transports._interface import Inspecting
 from ...transports._stream_specs import DetailedPosition
 from ._codec import AgentHandlers
 from ._event_fields import DurableHandler, consumer_name, durable_handlers
-from ._waiting_events import events_after, position_of, settled_sequence
+from ._waiting_events import events_after, has_events, position_of, settled_sequence
 
 OLDEST = "oldest"
 NEW = "new"
@@ -53,8 +53,13 @@ class ReplacedHandlers:
                 f'To continue from its position, write `durable="{durable}-2", start_from="{durable}"` in @on. '
                 + _OTHER_CHOICES,
             )
-        if self._record is None or self._handler.spec.start_from in (OLDEST, NEW):
+        if self._record is None:
             return None
+        if (
+            self._handler.spec.start_from in (OLDEST, NEW)
+            and self._handler.consumer not in self._record.former_consumers
+        ):
+            return None  # Another copy has just created the consumer.
         for name in self._unused_names(list(self._record.consumers)):  # This release may be a rollback.
             other = await self._position(name)
             if other is not None and await self._would_repeat(other, position.reached):
@@ -63,7 +68,7 @@ class ReplacedHandlers:
                     f"the durable name {name!r} has replaced {durable!r}, and has handled more events of {self._type}",
                     f'Keep `durable="{name}"`. If no other handler uses {durable!r}, you can instead continue under '
                     f'that name: run `{command}`, and write `start_from="{name}"` in @on. To handle these events '
-                    f'again, write `start_from="{OLDEST}"`.',
+                    f'again, write `start_from="{OLDEST}"` instead.',
                 )
         return None
 
@@ -113,11 +118,8 @@ class ReplacedHandlers:
 
     async def _would_repeat(self, other: DetailedPosition, after: int) -> bool:
         """Return whether another consumer has received one of the handler's events after a sequence number."""
-        for pattern in common_patterns(self._filters, other.filters):
-            event = await self._transport.after(self._log, pattern, after)
-            if event is not None and event.sequence <= other.reached:
-                return True
-        return False
+        shared = common_patterns(self._filters, other.filters)
+        return await has_events(self._transport, self._log, shared, after, other.reached)
 
     async def _is_running(self, name: str, position: DetailedPosition) -> bool:
         """A busy worker requests no events, but it keeps requesting dead letters that were sent back."""

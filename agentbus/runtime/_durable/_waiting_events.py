@@ -46,6 +46,14 @@ def settled_sequence(position: DetailedPosition) -> int:
     return position.settled_up_to if position.unsettled else position.reached
 
 
+async def has_events(transport: Transport, log: str, patterns: Iterable[str], after: int, until: int) -> bool:
+    """Return whether the log has a matching event after one sequence number, and up to another."""
+    for pattern in patterns:
+        if (event := await transport.after(log, pattern, after)) is not None and event.sequence <= until:
+            return True
+    return False
+
+
 async def events_after(
     transport: Transport, log: str, patterns: Iterable[str], after: int, until_s: float = inf
 ) -> AsyncIterator[StoredMessage]:

@@ -253,7 +253,7 @@ class EventFields(_message.Message):
     def __init__(self, fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ..., earlier: _Optional[_Iterable[_Union[EventFields, _Mapping]]] = ..., replaced_s: _Optional[float] = ...) -> None: ...
 
 class AgentHandlers(_message.Message):
-    __slots__ = ("consumers", "former_consumers", "results")
+    __slots__ = ("consumers", "former_consumers", "results", "choices", "entity_positions")
     class ResultsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -261,13 +261,31 @@ class AgentHandlers(_message.Message):
         key: str
         value: EventFields
         def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[EventFields, _Mapping]] = ...) -> None: ...
+    class ChoicesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    class EntityPositionsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     FORMER_CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
+    CHOICES_FIELD_NUMBER: _ClassVar[int]
+    ENTITY_POSITIONS_FIELD_NUMBER: _ClassVar[int]
     consumers: _containers.RepeatedScalarFieldContainer[str]
     former_consumers: _containers.RepeatedScalarFieldContainer[str]
     results: _containers.MessageMap[str, EventFields]
-    def __init__(self, consumers: _Optional[_Iterable[str]] = ..., former_consumers: _Optional[_Iterable[str]] = ..., results: _Optional[_Mapping[str, EventFields]] = ...) -> None: ...
+    choices: _containers.ScalarMap[str, str]
+    entity_positions: _containers.ScalarMap[str, int]
+    def __init__(self, consumers: _Optional[_Iterable[str]] = ..., former_consumers: _Optional[_Iterable[str]] = ..., results: _Optional[_Mapping[str, EventFields]] = ..., choices: _Optional[_Mapping[str, str]] = ..., entity_positions: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class OutcomeFields(_message.Message):
     __slots__ = ("fields", "raw_type")

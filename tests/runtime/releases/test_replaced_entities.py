@@ -7,9 +7,12 @@ import pytest
 from agentbus import Message, Node, on
 from agentbus.entities import Entity
 from agentbus.errors import ConfigurationError
+from agentbus.runtime._durable import _release_check
+from agentbus.runtime._durable._event_fields import HandlerRecorder
 from agentbus.storage import CheckpointedAgent
 from agentbus.storage.checkpoints._positions import StreamPosition
 from agentbus.testing import Simulation
+from tests.cli.commands import agentbus
 from tests.cli.conftest import server  # noqa: F401
 from tests.entities.journal import simulated
 from tests.entities.singletons.test_import import store, with_fares
@@ -96,13 +99,67 @@ def test_replacement_of_an_entity_starts_only_where_it_is_told(kind, signed, sta
 
 
 @pytest.mark.parametrize("kind", [Successor, Checkpointed])
-@pytest.mark.parametrize("start", [None, "new"])
+@pytest.mark.parametrize("start", [None, "new", "oldest"])
 @simulated
 async def test_rollback_from_an_entity_is_refused_once_it_would_repeat(sim, kind, start):
     web = await first_release(sim, topic="eu", start_from=start)
     await run_entity(sim, web, kind)
     with pytest.raises(ConfigurationError, match=r"would repeat.*durable rm billing"):
         await sim.node("back", agents=billing([], topic="eu", start_from=start))
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+@simulated
+async def test_agent_that_handles_the_events_again_may_restart_before_it_has_caught_up(sim, is_running, monkeypatch):
+    web = await sim.node("web")
+    await run_entity(sim, web, Keyed, 1)
+    if is_running:  # The second copy starts before the first has stored its record.
+        monkeypatch.setattr(HandlerRecorder, "_writes", lambda _: iter(()))
+    position_of = _release_check.position_of
+
+    async def position_at_start(*arguments):
+        if (position := await position_of(*arguments)) is not None:
+            pulls = position.pulls
+            position = type(position)(*position._replace(reached=0))
+            position.pulls = pulls
+        return position
+
+    monkeypatch.setattr(_release_check, "position_of", position_at_start)
+    await sim.node("first", agents=billing([], start_from="oldest"))
+    await sim.sleep(1)
+    if not is_running:
+        await sim.stop("first")
+    await sim.node("second", agents=billing([], start_from="oldest"))
+
+
+@pytest.mark.parametrize(("kind", "signed"), [(Keyed, False), (Keyed, True), (Single, False), (Checkpointed, False)])
+def test_entity_does_not_return_after_an_agent_that_has_handled_its_events(kind, signed):
+    async def scenario(sim):
+        web = await sim.node("web")
+        await run_entity(sim, web, kind, 1)
+        await sim.node("agent", agents=billing([], start_from="new"))
+        await sim.sleep(1)
+        with pytest.raises(ConfigurationError, match="an agent still reads"):
+            await sim.node("beside", agents={"billing": kind()})
+        await sell(web, 2)
+        await sim.sleep(1)
+        await sim.stop("agent")
+        with pytest.raises(ConfigurationError, match=r"has handled events.*durable rm billing"):
+            await sim.node("back", agents={"billing": kind()})
+
+    Simulation(signed=signed).run(scenario)
+
+
+@simulated
+async def test_entity_returns_after_an_agent_that_has_handled_none_of_its_events(sim):
+    web = await sim.node("web")
+    await run_entity(sim, web, Keyed, 1)
+    await sim.node("agent", agents=billing([], start_from="new"))
+    await sell(web, 2, topic="us")
+    await sim.sleep(1)
+    await sim.stop("agent")
+    await sell(web, 3)
+    await sim.node("back", agents={"billing": Keyed()})
 
 
 @simulated
@@ -184,4 +241,9 @@ async def test_replacement_of_an_entity_is_refused_on_a_real_server(server):  # 
             await Node(server.url, realm="kinds", agents=billing(seen)).start()
         async with Node(server.url, realm="kinds", agents=billing(seen, start_from="new")):
             await sell(web, 2)
+            assert await seen.get() == 2
+        with pytest.raises(ConfigurationError, match="durable rm billing"):
+            await Node(server.url, realm="kinds", agents={"billing": Reporting()}).start()
+        await agentbus("durable", "rm", "billing", "--yes", "--url", server.url, "--realm", "kinds")
+        async with Node(server.url, realm="kinds", agents={"billing": Reporting()}):
             assert await seen.get() == 2

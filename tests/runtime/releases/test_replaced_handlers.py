@@ -70,6 +70,29 @@ def test_new_durable_name_starts_only_where_it_is_told(signed, is_singleton, sta
     Simulation(signed=signed).run(scenario)
 
 
+@pytest.mark.parametrize("start", ["oldest", "new"])
+@pytest.mark.parametrize("change", [{"durable": "invoices"}, {"kind": Purchase}])
+@simulated
+async def test_option_that_is_left_from_the_previous_release_permits_no_rename(sim, start, change):
+    await first_release(sim, start_from=start)
+    with pytest.raises(ConfigurationError, match="first deploy the previous release without it"):
+        await sim.node("refused", agents=billing([], start_from=start, **change))
+    await sim.node("cleaned", agents=billing([], is_failing=True))
+    await sim.stop("cleaned")
+    await sim.node("new", agents=billing([], start_from=start, **change))
+
+
+@pytest.mark.parametrize("start", ["oldest", "new"])
+@simulated
+async def test_option_of_an_existing_name_permits_no_rollback_that_repeats(sim, start):
+    await first_release(sim, start_from=start)
+    await sim.node("new", agents=billing([], "invoices", start_from="billing"))
+    await sim.sleep(1)
+    await sim.stop("new")
+    with pytest.raises(ConfigurationError, match="has handled more events"):
+        await sim.node("back", agents=billing([], start_from=start))
+
+
 @simulated
 async def test_new_topic_is_refused_with_the_line_that_continues(sim):
     web, seen = await first_release(sim, topic="eu"), []
