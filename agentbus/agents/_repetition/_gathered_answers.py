@@ -2,6 +2,7 @@
 
 Each agent is treated like the receiver of a `request`. Its refusal, or its reply without an effect, is recorded, and a
 retry does not ask that agent again. The retry sends the request with the same id to the other agents.
+The order of all replies is recorded too, because a handler may choose the first one.
 """
 
 from __future__ import annotations
@@ -48,17 +49,13 @@ class GatheredAnswers:
             call.reply = None  # A loop that waits for enough replies would otherwise get the same refusals forever.
             return
         self._earlier = earlier
+        self.progress.order = earlier.order
         for sender, payload, key in earlier.replies:
             message = parser_for(self._reply_type, call.reply_declaration)(payload)
             self.progress.replies.append(Reply(sender, message, key))
             self.progress.effects[sender] = ReplyEffect.NONE
         for name, failure in sorted(earlier.refusals.items()):
             self.progress.replies.failures[name] = as_error(failure)
-
-    def restore_order(self) -> None:
-        """Sort the replies by their arrival in the earlier attempt. Replies from other agents come last."""
-        positions = {name: position for position, name in enumerate(self._earlier.order)}
-        self.progress.replies.sort(key=lambda reply: positions.get(reply.sender, len(positions)))
 
     def may_have_effect(self, *, had_effect: bool) -> bool:
         """Return whether the call may have had an effect. `had_effect` is the result for its earlier tries."""
@@ -88,5 +85,6 @@ class GatheredAnswers:
         }
         order = list(dict.fromkeys([*self._earlier.order, *(reply.sender for reply in replies)]))
         record = GatherRecord(without_effect, refusals, order, has_returned or self._earlier.has_returned)
-        call.reply = encode_gather(record) if without_effect or refusals else None
+        has_chosen = bool(order) and len(self._names) > 1
+        call.reply = encode_gather(record) if without_effect or refusals or has_chosen else None
         call.reply_declaration = declaration_of(self._reply_type)

@@ -398,7 +398,6 @@ class RecordedAttempt:
     async def _record_answers(
         self, call: RecordedCall, answers: GatheredAnswers, *, had_effect: bool, has_returned: bool
     ) -> None:
-        answers.restore_order()
         self._gather_errors += ((call, error) for error in answers.progress.replies.failures.values())
         call.has_effect = answers.may_have_effect(had_effect=had_effect)
         previous = call.reply

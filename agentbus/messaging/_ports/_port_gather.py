@@ -87,6 +87,7 @@ class GatherPort(RequestPort):
                 bus.calls.remove(each)
         if asked:
             self._count_gathered([way for _, way in asked], call.replies, at_least)
+        call.restore_order()
         if len(call.replies) < at_least:
             failed = f"; {len(call.replies.failures)} failed" if call.replies.failures else ""
             error = TooFewReplies(

@@ -53,10 +53,12 @@ class GatherProgress[R: Message]:
 
     Attributes:
         effects: The reports of the named agents whose handlers have had no effect.
+        order: The agents that have replied to an earlier attempt, in the order of arrival. Their replies come first.
     """
 
     replies: Replies[R] = field(default_factory=Replies[R])
     effects: dict[str, ReplyEffect] = field(default_factory=dict[str, ReplyEffect])
+    order: Sequence[str] = ()
 
 
 class GatherCall[R: Message](RequestCall):
@@ -77,6 +79,7 @@ class GatherCall[R: Message](RequestCall):
         "_closing",
         "_discarded",
         "_errors",
+        "_order",
         "_waiting",
         "at_most",
         "calls",
@@ -101,6 +104,7 @@ class GatherCall[R: Message](RequestCall):
         self.replies: Replies[R] = Replies()
         self.effects: dict[str, ReplyEffect] = {}
         self._waiting = set(named) if named else None
+        self._order: Sequence[str] = ()
         self._closing = self.gave_up = False
         self._discarded: set[str] = set()
         self._errors: list[AgentBusError] = []  # `replies.failures` holds only one error for the copies of an agent.
@@ -110,9 +114,17 @@ class GatherCall[R: Message](RequestCall):
         """Count the answers in `progress`, and add later answers to it."""
         self.replies = progress.replies
         self.effects = progress.effects
+        self._order = progress.order
         self._errors += self.replies.failures.values()
         for name in [*self.replies.failures, *(reply.sender for reply in self.replies)]:
             self._mark_answered(name)
+
+    def restore_order(self) -> None:
+        """Sort the replies as in the earlier attempt, and drop those that have arrived beyond `at_most`."""
+        if self._order:
+            positions = {name: position for position, name in enumerate(self._order)}
+            self.replies.sort(key=lambda reply: positions.get(reply.sender, len(positions)))
+            self.replies[:] = self.replies[: self.at_most]
 
     def waits_for(self, name: str) -> bool:
         """Return whether the call still needs the answer of this agent."""
@@ -157,6 +169,8 @@ class GatherCall[R: Message](RequestCall):
             if not self._waiting:
                 self._end()
                 return
+            if enough is not None and not self._waiting.isdisjoint(self._order[:enough]):
+                return  # A faster agent must not replace an agent on whose reply the earlier attempt has acted.
         if enough is None:
             return
         if len(replies) >= enough:
