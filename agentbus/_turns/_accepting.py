@@ -95,7 +95,7 @@ async def _new_receipt(
         behavior=address.method,
         owner=address.owner,
         is_submitted=True,
-        wakes_turns=True,
+        has_event=True,
     )
 
 
@@ -141,7 +141,7 @@ async def _join(ctx: Context, bucket: Bucket, asked: TurnAsked, earlier: TurnRec
     # The write also keeps `JournalSweeper` from removing the receipt without an expiry after this event.
     await bucket.update(earlier.place, joined.SerializeToString(), revision)
     host_of(ctx).port.count_repetition()
-    if earlier.wakes_turns or await get_confirmed(bucket, f"{key_of(ctx.me, earlier.turn)}.1") is not None:
+    if earlier.has_event or await get_confirmed(bucket, f"{key_of(ctx.me, earlier.turn)}.1") is not None:
         return
     # The first event that claims a journal runs its turn. A request's event has the same content as this copy.
     starter = TurnAsked(format=FORMAT, id=earlier.turn, request=asked.request, declaration=asked.declaration)

@@ -1,4 +1,4 @@
-"""Wakes the turns that wait for the result of a submitted turn.
+"""Wakes the turns that wait for the result of another turn.
 
 A waiting turn stores a key that names the awaited turn, and then checks that turn again. The awaited turn reads these
 keys after its end. It wakes each turn with a durable event, because the waiting turn's agent may be down.

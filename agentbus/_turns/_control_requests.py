@@ -40,8 +40,7 @@ async def _cancel_turn(_: object, asked: CancelTurn, ctx: Context) -> TurnCancel
     await release_sessions(ctx, asked.id, replay)
     await write_end_notice(await journals.bucket(), ctx.me, replay)
     await wake_turn(ctx, asked.id)
-    if asked.HasField("submitted"):  # Its event may wait long for a free slot.
-        await wake_awaiting(ctx, asked.id)
+    await wake_awaiting(ctx, asked.id)  # The turn's event may wait long for a free slot.
     return TurnCancelled()
 
 

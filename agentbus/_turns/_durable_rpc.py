@@ -427,7 +427,7 @@ def _turns(function: Callable[..., Any], spec: RpcSpec, id_of: Callable[[Any], s
         with accepting_confirmation(ctx, asked.id):
             error = await run(ctx, asked, spec, method, error)
         await _requests(ctx).delete(asked)
-        if asked.receipt.wakes_turns:
+        if asked.receipt.place or not asked.receipt.began_in_format_8:  # Only a turn with an id has a handle.
             await wake_awaiting(ctx, asked.id)
         if error is not None:
             ctx._host.failed(spec.name, error)  # pyright: ignore[reportPrivateUsage]

@@ -311,10 +311,9 @@ class TurnHandle[R: Message]:
                     if end.failure is not None:
                         await register_waiting(ctx, *located.turn[:2], has_failed=True)
                     break
-                # Only a submitted turn wakes other turns, and a request without a journal may still join another turn.
-                wakes = located.receipt.wakes_turns if located.receipt else located.event is not None
+                # A request without a journal may have joined another turn meanwhile.
                 if (await self._locate()).turn == located.turn:
-                    pause_s = REDELIVERY_S if wakes else POLL_S
+                    pause_s = REDELIVERY_S
             await waiter.wait(pause_s)
         return await self._result()
 

@@ -186,7 +186,7 @@ def _new_turn(ctx: Context, data: FailedTurnData, request: RetryTurn) -> TurnAsk
     asked.ClearField("held_limits")
     asked.ClearField("request_blob")
     asked.receipt.turn = asked.id
-    asked.receipt.wakes_turns = asked.receipt.is_submitted
+    asked.receipt.has_event = asked.receipt.is_submitted
     asked.receipt.reopens = data.asked.id
     asked.receipt.first_event = data.asked.receipt.first_event or data.event
     resolution = decode_resolution(request.resolution)

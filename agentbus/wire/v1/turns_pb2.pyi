@@ -68,7 +68,7 @@ class TurnSubmitted(_message.Message):
     def __init__(self, id: _Optional[str] = ...) -> None: ...
 
 class TurnReceipt(_message.Message):
-    __slots__ = ("place", "turn", "content", "key", "reopens", "first_event", "began_in_format_8", "decision", "used_decision", "sender", "sender_key", "sender_epoch", "request_id", "id", "behavior", "owner", "is_submitted", "wakes_turns", "is_brief")
+    __slots__ = ("place", "turn", "content", "key", "reopens", "first_event", "began_in_format_8", "decision", "used_decision", "sender", "sender_key", "sender_epoch", "request_id", "id", "behavior", "owner", "is_submitted", "has_event", "is_brief")
     PLACE_FIELD_NUMBER: _ClassVar[int]
     TURN_FIELD_NUMBER: _ClassVar[int]
     CONTENT_FIELD_NUMBER: _ClassVar[int]
@@ -86,7 +86,7 @@ class TurnReceipt(_message.Message):
     BEHAVIOR_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     IS_SUBMITTED_FIELD_NUMBER: _ClassVar[int]
-    WAKES_TURNS_FIELD_NUMBER: _ClassVar[int]
+    HAS_EVENT_FIELD_NUMBER: _ClassVar[int]
     IS_BRIEF_FIELD_NUMBER: _ClassVar[int]
     place: str
     turn: str
@@ -105,9 +105,9 @@ class TurnReceipt(_message.Message):
     behavior: str
     owner: str
     is_submitted: bool
-    wakes_turns: bool
+    has_event: bool
     is_brief: bool
-    def __init__(self, place: _Optional[str] = ..., turn: _Optional[str] = ..., content: _Optional[bytes] = ..., key: _Optional[str] = ..., reopens: _Optional[str] = ..., first_event: _Optional[str] = ..., began_in_format_8: bool = ..., decision: _Optional[str] = ..., used_decision: _Optional[str] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., behavior: _Optional[str] = ..., owner: _Optional[str] = ..., is_submitted: bool = ..., wakes_turns: bool = ..., is_brief: bool = ...) -> None: ...
+    def __init__(self, place: _Optional[str] = ..., turn: _Optional[str] = ..., content: _Optional[bytes] = ..., key: _Optional[str] = ..., reopens: _Optional[str] = ..., first_event: _Optional[str] = ..., began_in_format_8: bool = ..., decision: _Optional[str] = ..., used_decision: _Optional[str] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., behavior: _Optional[str] = ..., owner: _Optional[str] = ..., is_submitted: bool = ..., has_event: bool = ..., is_brief: bool = ...) -> None: ...
 
 class TurnRecord(_message.Message):
     __slots__ = ("format", "entries", "owner", "chosen", "id", "joined", "reader_inbox", "receipt_key", "refused")

@@ -160,15 +160,51 @@ async def test_parent_is_woken_even_if_its_agent_was_down_when_the_child_ended(s
     assert sim.now() < 215
 
 
+@pytest.mark.parametrize("is_race", [False, True])
+@pytest.mark.parametrize("signed", [False, True])
+def test_parent_is_woken_by_a_turn_that_a_request_has_started(is_race, signed):
+    async def scenario(sim):
+        async def body(order, ctx):
+            runs.append(ctx.message_id)
+            if not started.is_set():
+                started.set()
+                await asyncio.sleep(0 if is_race else 1)
+            return (await (await submit(ctx, kind, order, "7")).result()).text
+
+        runs, started = [], asyncio.Event()
+        kind, parent = counting_shop(charges := [], seconds=100), shop(body, concurrency=1)
+        web = await sim.node("web", agents={"shop": kind(), "office": parent()})
+        began_s = sim.now()
+        turn = await web.submit(parent.sell, BOAT, to="office")
+        await started.wait()
+        assert (await web.request(kind.sell, BOAT, to="shop", id="7", timeout_s=600)).text == "sold"
+        await turn.result()
+        assert sim.now() - began_s < 102
+        assert (charges, len(runs)) == (["boat"], 2)
+
+    Simulation(signed=signed).run(scenario)
+
+
+@pytest.mark.parametrize("is_queued", [False, True])
 @simulated
-async def test_parent_gets_the_result_of_a_turn_that_a_request_has_started(sim):
-    kind = counting_shop(charges := [], seconds=100)
+async def test_parent_is_woken_when_a_turn_that_a_request_has_started_is_cancelled(sim, is_queued):
+    async def body(order, ctx):
+        await asyncio.sleep(5000)
+
+    kind = shop(body, concurrency=1)
     parent = parent_of(kind, [])
     web = await sim.node("web", agents={"shop": kind(), "office": parent()})
+    if is_queued:
+        await submit(web, kind, BOAT, "first")
     request = asyncio.create_task(web.request(kind.sell, BOAT, to="shop", id="7", timeout_s=600))
     await sim.sleep(1)
-    await (await web.submit(parent.sell, BOAT, to="office")).result()
-    assert (sim.now() < 140, charges, (await request).text) == (True, ["boat"], "sold")
+    turn = await web.submit(parent.sell, BOAT, to="office")
+    await sim.sleep(99)
+    await handle(web, kind).cancel()
+    for each in turn.result(), request:
+        with pytest.raises(TurnCancelled):
+            await each
+    assert sim.now() < 103
 
 
 @simulated
