@@ -47,9 +47,11 @@ class RecursiveTurns:
         self._lenders: set[str] = set()  # the turns for which the worker has an extra slot
         self._search: asyncio.Task[None] | None = None  # runs while a turn waits for another turn in its slot
         self._has_warned = False
+        self._is_stopped = False
 
     def stop(self) -> None:
-        """End the search."""
+        """End the search. The turns that are still finishing start no further search."""
+        self._is_stopped = True
         cancel(self._search)
 
     def awaited(self) -> set[DurableMethod]:
@@ -99,7 +101,7 @@ class RecursiveTurns:
                 behavior=self._method.name,
                 limit=MAX_EXTRA_SLOTS,
             )
-        if self._search is None and len(self._calls) > len(self._lenders):
+        if self._search is None and not self._is_stopped and len(self._calls) > len(self._lenders):
             name = f"{self._method.agent}: awaited turns"
             self._search = spawn(self._search_for_cycles(), name, context=contextvars.Context())
 
