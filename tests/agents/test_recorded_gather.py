@@ -251,3 +251,33 @@ async def test_recorded_reply_stands_if_a_retry_repeats_its_gather(sim):
     agents = {"idle": Counter(), "active": Counter(delay_s=0.1, has_effect=True)}
     await sim.node("other", agents=agents)
     assert (await run(sim, program), results) == ((["shipped"], ""), ["1", "1"])
+
+
+async def ask_everybody(ctx):
+    return (await ctx.gather(Order(), Entry, at_most=1))[0].message.text
+
+
+async def read_stream(ctx):
+    async with ctx.stream(Order(), Entry, to="oracle") as replies:
+        return (await anext(replies)).text
+
+
+@pytest.mark.parametrize("ask", [ask_everybody, read_stream])
+@pytest.mark.parametrize("second_message", ["wallet", None])
+@simulated
+async def test_retry_stops_if_an_unrecorded_reply_changes_its_messages(sim, ask, second_message):
+    class Oracle(Agent):
+        @rpc(Order, Entry)
+        async def answer(self, order, ctx):
+            return Entry(text=answers.pop(0))
+
+    async def program(ctx, attempt):
+        if text := await ask(ctx):
+            await request(ctx, text)
+        fail_first(attempt)
+
+    answers = ["card", second_message or ""]
+    await sim.node("other", agents=[Oracle()])
+    entries, reason = await run(sim, program)
+    assert entries == ["card"]
+    assert "CannotRepeat" in reason
