@@ -14,6 +14,7 @@ from .. import _upward as upward
 from .._support._subjects import check_text
 from ..agents._behavior_specs import DurableEndpoint, Endpoint
 from ..agents._cross_thread_calls import in_loop
+from ..agents._enclosing_permits import check_wait_for_turn
 from ..agents._request_and_gather import Speaker
 from ..agents._send_argument_validation import check_recipient, pair_of
 from ..agents._streamed_replies import Answer
@@ -78,6 +79,7 @@ def _durable(method: object, to: object, verb: str) -> DurableEndpoint:
 
 def follow[R: Message](speaker: Speaker, turn: str, kind: type[R], after: int) -> Answer[R]:
     """See `Node.follow`."""
+    check_wait_for_turn(may_park=False)
     return FollowedAnswer(speaker, _checked(turn), kind, after)
 
 

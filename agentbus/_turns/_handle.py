@@ -173,7 +173,7 @@ class TurnHandle[R: Message]:
 
         The chunks of a streaming method are joined by its agent, which must be running, and needs a `join` function.
         """
-        check_wait_for_turn(self._address.agent, may_park=isinstance(self._speaker, TurnContext))
+        check_wait_for_turn(may_park=isinstance(self._speaker, TurnContext))
         if isinstance(ctx := self._speaker, TurnContext):
             return await ctx.step(f"result of {self._address}", self._parked_result, patience_s=0)
         return await in_loop(self._speaker._port(), self._result)
@@ -186,7 +186,7 @@ class TurnHandle[R: Message]:
         Args:
             after: The number of chunks to skip.
         """
-        check_wait_for_turn(self._address.agent, may_park=False)
+        check_wait_for_turn(may_park=False)
         return self._answer(after)
 
     def _answer(self, after: int) -> Answer[R]:

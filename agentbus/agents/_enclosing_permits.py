@@ -17,8 +17,8 @@ class EnclosingPermit(Protocol):
         """The digest of the limit's name if the permit holds a slot, and otherwise 0."""
         ...
 
-    def check_wait_for_turn(self, agent: str, *, may_park: bool) -> None:
-        """Raise `ConfigurationError` if a turn of `agent` may need the slot that this permit holds during the wait."""
+    def check_wait_for_turn(self, *, may_park: bool) -> None:
+        """Raise `ConfigurationError` if this permit would hold a slot during a wait for a turn, which may need it."""
 
     def keep_until(self, ended: Future[Any]) -> None:
         """Keep the slot until a function of `Context.work` has ended, even if its caller ends first."""
@@ -36,10 +36,10 @@ def pause_enclosing_limits(error: BaseException) -> None:
         permit.note_failure(error)
 
 
-def check_wait_for_turn(agent: str, *, may_park: bool) -> None:
-    """Refuse to wait for a turn of `agent` if that could deadlock. `may_park` is whether the wait parks a turn."""
+def check_wait_for_turn(*, may_park: bool) -> None:
+    """Refuse to wait for a turn if that could deadlock. `may_park` is whether the wait parks a turn."""
     for permit in enclosing_permits.get():
-        permit.check_wait_for_turn(agent, may_park=may_park)
+        permit.check_wait_for_turn(may_park=may_park)
 
 
 def with_held_limits(cause: Cause | str) -> Cause | str:

@@ -164,11 +164,11 @@ class AgentLimits:
         """Run a handler with a permit. `name` is the name from `bind`, if any."""
         if middleware_call_of(ctx) is not None and not isinstance(ctx, JournaledContext):
             return await call()  # The middleware only checks a caller of a durable method.
-        if is_named := not name and limit in self._names:
+        if not name and limit in self._names:
             holder = self._named(limit)
         else:
             holder = self._unnamed(limit, name or full_name(message).replace(".", "-"))
-        with Permit(ctx, holder, self._waiting, is_handler=True, is_named=is_named, may_park=True) as permit:
+        with Permit(ctx, holder, self._waiting, is_handler=True, may_park=True) as permit:
             if isinstance(ctx, JournaledContext) and ctx.waits.is_resumed and not holder.has_slots:
                 return await permit.guard(call)  # Its start was counted, but its errors may still pause the limit.
             return await permit.run(call)
@@ -176,7 +176,7 @@ class AgentLimits:
     def permit(self, ctx: Context, limit: object, *, may_park: bool | None = None) -> Permit:
         """Return a permit of a named limit. By default, a turn is not parked within a step, which would be repeated."""
         may_park = not is_within_work() if may_park is None else may_park
-        return Permit(ctx, self._named(limit), self._waiting, is_handler=False, is_named=True, may_park=may_park)
+        return Permit(ctx, self._named(limit), self._waiting, is_handler=False, may_park=may_park)
 
     async def plain_step(
         self, ctx: Context, limit: object, name: str, function: Callable[..., Any], args: tuple[Any, ...]

@@ -61,7 +61,6 @@ class Permit:
     Args:
         waiting: The agent's permits that wait, to which this permit adds itself meanwhile.
         is_handler: Whether the permit is for a whole handler, which has not started.
-        is_named: Whether the limit is an attribute of the agent, so that each of its methods may use it.
         may_park: Whether a turn may be parked while it waits.
 
     Attributes:
@@ -75,7 +74,6 @@ class Permit:
         waiting: dict[Permit, None],
         *,
         is_handler: bool,
-        is_named: bool,
         may_park: bool,
     ) -> None:
         self._ctx = ctx
@@ -83,7 +81,6 @@ class Permit:
         self._holder = holder
         self._waiting = waiting
         self._is_handler = is_handler
-        self._is_named = is_named
         self.may_return_request = is_handler
         self._waits: TurnWaits | None = ctx.waits if isinstance(ctx, JournaledContext) else None
         self._turn = ctx.facts.turn if isinstance(ctx, JournaledContext) and may_park else ""
@@ -138,14 +135,13 @@ class Permit:
         """See `EnclosingPermit`."""
         return self._limit_digest if self._holder.terms.has_slots and self._state is TicketState.RUNNING else 0
 
-    def check_wait_for_turn(self, agent: str, *, may_park: bool) -> None:
-        """See `EnclosingPermit`. Nobody knows in advance which limits the steps of a turn will use."""
+    def check_wait_for_turn(self, *, may_park: bool) -> None:
+        """See `EnclosingPermit`. Unlike a request, the turn cannot know of this slot, and the wait has no deadline."""
         frees_slot = may_park and self._is_handler and self._waits is not None
-        if self.held_limit and self._is_named and agent == self._host.name and not frees_slot:
+        if self.held_limit and not frees_slot:
             raise ConfigurationError(
-                f"work that holds a slot of {self._label} waits for a turn of the same agent, which may need that "
-                "slot, so each could wait for the other. Put the limit only on the steps that call the service, and "
-                "await the turn outside those steps."
+                f"work that holds a slot of {self._label} waits for a submitted turn, which may need that slot, so "
+                "each could wait for the other. Await the turn outside the limited work, or start it with ctx.request."
             )
 
     def keep_until(self, ended: asyncio.Future[Any]) -> None:

@@ -167,6 +167,13 @@ async def follow_child(agent, ctx):
         assert [part async for part in answer] == [Detail()]
 
 
+async def follow_child_by_id(agent, ctx):
+    await ctx.submit(type(agent).child, Detail(), to="api", id="child")
+    await asyncio.sleep(1)
+    async with ctx.follow("child", Detail) as answer:
+        assert [part async for part in answer] == [Detail()]
+
+
 def parent(wait, *, is_durable, place):
     """An agent whose method `ask` holds a slot while it waits for a turn that needs the limit `api`."""
 
@@ -196,35 +203,61 @@ def parent(wait, *, is_durable, place):
         (await_child, True, "step"),
         (await_child, False, "step"),
         (await_child, False, "middleware"),
+        (await_child, False, "unnamed"),
         (follow_child, True, "middleware"),
+        (follow_child_by_id, True, "step"),
     ],
 )
 @simulated
 async def test_work_with_a_slot_cannot_wait_for_a_submitted_turn_of_its_agent(sim, wait, is_durable, place):
     web = await start(sim, parent(wait, is_durable=is_durable, place=place), "ab")
-    with pytest.raises(HandlerFailed, match="slot of the limit 'api' of 'api' waits for a turn of the same agent"):
+    with pytest.raises(HandlerFailed, match=r"slot of the limit '(api|ask)' of 'api' waits for a submitted turn"):
+        await ask(web, timeout_s=30)
+
+
+class Other(Agent):
+    """Its turn needs the limit `api`."""
+
+    @rpc(Detail, Detail, durable=True)
+    async def work(self, detail, ctx):
+        return await ctx.request(detail, Detail, to="api", timeout_s=60)
+
+
+@pytest.mark.parametrize(("is_durable", "place"), [(True, "step"), (False, "middleware")])
+@simulated
+async def test_work_with_a_slot_cannot_wait_for_a_submitted_turn_of_another_agent(sim, is_durable, place):
+    async def wait(agent, ctx):
+        await (await ctx.submit(Other.work, Detail(), to="other")).result()
+
+    web = await start(sim, parent(wait, is_durable=is_durable, place=place), "a")
+    await web.add(Other(), name="other")
+    with pytest.raises(HandlerFailed, match="slot of the limit 'api' of 'api' waits for a submitted turn"):
         await ask(web, timeout_s=30)
 
 
 @simulated
-async def test_work_may_wait_for_a_submitted_turn_that_cannot_use_its_limit(sim):
-    web = await start(sim, parent(await_child, is_durable=False, place="unnamed"), "a")
-    assert await ask(web, "done", timeout_s=30) == Lookup(text="done")
+async def test_work_with_a_slot_may_submit_a_turn_that_needs_the_slot(sim):
+    def submit(agent, ctx):
+        return ctx.submit(Other.work, Detail(), to="other", id="later")
+
+    web = await start(sim, parent(submit, is_durable=False, place="middleware"), "a")
+    await web.add(Other(), name="other")
+    await ask(web, timeout_s=30)
+    assert await web.turn(Other.work, to="other", id="later").result() == Detail()
 
 
 @simulated
-async def test_work_with_a_slot_may_wait_for_a_submitted_turn_of_another_agent(sim):
-    class Other(Agent):
-        @rpc(Detail, Detail, durable=True)
-        async def work(self, detail, ctx):
-            return detail
-
-    async def wait(agent, ctx):
+async def test_a_slot_is_freed_at_the_deadline_of_a_request_whose_turn_waits_for_a_submitted_turn(sim):
+    async def relay(agent, lookup, ctx):
         await (await ctx.submit(Other.work, Detail(), to="other")).result()
 
+    def wait(agent, ctx):
+        return ctx.request(Lookup(), Lookup, to="relay")
+
     web = await start(sim, parent(wait, is_durable=True, place="step"), "a")
+    await web.add(turns(relay, None)(), name="relay")
     await web.add(Other(), name="other")
-    assert await ask(web, "done", timeout_s=30) == Lookup(text="done")
+    assert await ask(web, "done", timeout_s=900) == Lookup(text="done")
 
 
 @simulated
