@@ -193,6 +193,30 @@ async def test_an_entity_waits_for_an_operator_if_the_start_of_a_rewind_is_unkno
     assert await lines(web, "k") == expected
 
 
+@pytest.mark.parametrize(("while_behind", "afterwards"), [(1, 9), (3, 0), (120, 9)])
+@simulated
+async def test_an_entity_skips_nothing_if_the_clock_has_caught_up_before_its_start(
+    sim, monkeypatch, while_behind, afterwards
+):
+    web = await sim.node("web")
+    await start(sim)
+    expected = await notes(web, "kept", 2)
+    await sim.sleep(20)
+    expected += await notes(web, "lost", while_behind + 3)
+    await lines(web, "k")
+    await sim.stop("a")
+    await lose_log_since(sim, web, sim.now() - 10, clock_s=-600)
+    first = (await web.transport.stream_state(web.streams.log)).last + 1
+    expected += await notes(web, "behind", while_behind)
+    move_clock(600)
+    expected += await notes(web, "new", afterwards)
+    await sim.restart("a")
+    (reached,) = set(re.findall(r"AGENTBUS_LOG_REWIND=FIRST-(\d+)", str(list(sim.logs))))
+    monkeypatch.setenv("AGENTBUS_LOG_REWIND", f"{first}-{reached}")
+    await sim.restart("a")
+    assert await lines(web, "k") == expected
+
+
 @simulated
 async def test_a_singleton_starts_only_with_an_operators_choice_if_the_start_of_a_rewind_is_unknown(sim, monkeypatch):
     web = await sim.node("web")

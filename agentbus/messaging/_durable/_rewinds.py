@@ -21,6 +21,8 @@ CLOCK_TOLERANCE_S = 2.0
 """The clocks of servers may differ by this much. A larger step back means that a clock was wrong."""
 MAX_SCANNED = 4096
 """The number of messages that are searched for such a step."""
+STRIDE = 0.02
+"""A search of the whole log compares messages that are apart by this share of their distance from the witness."""
 
 
 class LogHistory:
@@ -81,7 +83,23 @@ class LogHistory:
             else:
                 old = middle
         now_s = (await read_current(self._transport, self._stream)).state.time_s
-        return await self._end_while_behind(old, lost, now_s) if 0 < now_s < lost.time_s else old
+        if 0 < now_s < lost.time_s:
+            return await self._end_while_behind(old, lost, now_s)
+        return None if await self._follows_clock_step(old, lost) else old
+
+    async def _follows_clock_step(self, old: int, lost: LogWitness) -> bool:
+        """Return whether a message that seems old may have been stored by a clock that has caught up since."""
+        distance = 0
+        later = await self.first_from(old)
+        while later is not None and (distance := distance + 1 + int(STRIDE * distance)) < old:
+            earlier = await self.first_from(old - distance)
+            # A step from beyond the witness's time is the correction of a clock that was ahead.
+            if earlier and later.time_s + CLOCK_TOLERANCE_S < earlier.time_s <= lost.time_s:
+                return True
+            if earlier and earlier.sequence == (await self.first_from(1) or earlier).sequence:
+                break
+            later = earlier
+        return False
 
     async def _end_while_behind(self, old: int, lost: LogWitness, now_s: float) -> int | None:
         """The clock is still behind the witness, so only a message with a future timestamp is certainly old."""
