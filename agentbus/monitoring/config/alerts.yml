@@ -230,8 +230,8 @@ groups:
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "The server stays stopped, or it runs without the damaged messages."
-          remedy: "Check the disk. If the server is stopped, its log shows what the repair needs. Otherwise, restore a backup, or accept the loss by deleting jetstream/lost-messages.txt in its data folder. A restore loses everything that was stored after the backup."
+          description: "The server stays stopped, it runs without the damaged messages, or durable handlers may have skipped the listed events."
+          remedy: "Check the disk. If the server is stopped, its log shows what the repair needs. Otherwise, read jetstream/lost-messages.txt in its data folder. Publish skipped events again, restore a backup, or accept the loss, and then delete that file. A restore loses everything that was stored after the backup."
       - alert: AgentbusStreamNearlyFull
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"stream_full\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}

@@ -12,8 +12,8 @@ import asyncio
 import errno
 import shutil
 from base64 import b64decode
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import asynccontextmanager, suppress
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -47,6 +47,16 @@ async def check_no_last_copy(cluster: NatsTransport, data: Path, streams: Sequen
             if missing := await _missing(cluster, local, stream.name):
                 raise LastCopy(f"the other servers lack {missing} of stream {stream.name}, which this server has")
             await call(local, f"STREAM.DELETE.{stream.name}")
+
+
+@asynccontextmanager
+async def readable_copy(data: Path, stream: Path) -> AsyncGenerator[NatsTransport]:
+    """Yield a connection to a temporary server that has the readable messages of a stream's folder."""
+    async with _temporary_server(data) as (local, copies):
+        await asyncio.to_thread(_copy_messages, stream, copies / stream.name)
+        (copies / stream.name / "msgs/index.db").unlink(missing_ok=True)  # The index also counts damaged messages.
+        await _open(local, stream.name, {})
+        yield local
 
 
 def _copy_messages(stream: Path, copy: Path) -> None:

@@ -28,7 +28,15 @@ from ...observability._grace_period import GracePeriod
 from ...observability._loggers import get_logger
 from ...transports.embedded._full_disk import POLL_S
 from ...transports.embedded._log_relay import LogRelay
-from ...transports.embedded._store_check import STORE, BadBlock, find_bad_blocks, preserve_blocks, stream_folders
+from ...transports.embedded._store_check import (
+    LOSSES,
+    STORE,
+    BadBlock,
+    find_bad_blocks,
+    preserve_blocks,
+    record_loss,
+    stream_folders,
+)
 from ...transports.nats._quorum import responsive_servers
 from ...transports.nats._replica_comparison import compare_replicas
 from ...transports.nats._snapshots import request
@@ -44,6 +52,7 @@ from ._peer_replicas import (
     other_urls,
     own_name,
 )
+from ._skipped_events import SKIPPED, StoredPositions, skipped_events, stored_positions
 
 FINDING = f"{STORE}/damaged.txt"
 RETRY_S, REPORT_S = 2.0, 30.0
@@ -82,6 +91,7 @@ class StoreRepair:
         self._unconfirmed: set[Path] = set()  # the streams that still have to be compared
         self._uncompared = GracePeriod(COMPARE_S)
         self._inconclusive = 0  # the failed comparisons since all streams were last confirmed
+        self._intact: dict[str, StoredPositions] = {}  # the positions at the last check of each kind without a finding
         self._log = get_logger("agentbus.machine")
 
     async def before_start(self, *, disk_was_full: bool) -> None:
@@ -109,6 +119,8 @@ class StoreRepair:
             except (AgentBusError, OSError) as error:
                 self._log.warning("the store cannot be repaired now, so the server starts anyway", why=str(error))
         preserve_blocks(self._data, blocks)
+        self._intact["checksums"] = stored_positions(self._data)
+        self._intact.setdefault("comparison", self._intact["checksums"])
         self._tolerated, self._unconfirmed = blocks, self._replicated_streams()
 
     async def until_damaged(self, relay: LogRelay) -> None:
@@ -154,6 +166,7 @@ class StoreRepair:
     async def _repair(self) -> None:
         """Set the store aside. Raises `AgentBusError` or `OSError` if that is not safe now."""
         store = (self._data / STORE).resolve()
+        losses: list[str] = []
         if store.exists():  # The operator may have removed it meanwhile.
             needed = ENOUGH_BYTES + _size_of(store)
             if free_bytes(store) < needed:
@@ -161,6 +174,12 @@ class StoreRepair:
             await check_replaceable(self._machine(), stream_folders(self._data))
             async with connect(self._machine(), other_urls(self._machine())) as cluster:
                 await check_no_last_copy(cluster, self._data, stream_folders(self._data))
+                losses = await skipped_events(cluster, self._data, *self._intact.values())
+            for loss in losses:
+                self._log.error("durable handlers may have missed events", finding=loss)
+            with suppress(OSError):  # A repair does not deliver the events that an earlier repair has listed.
+                earlier = (self._data / LOSSES).read_text("utf-8", "replace").splitlines()
+                losses += (line for line in earlier if line.startswith(SKIPPED))
             aside = store.rename(store.with_name(time.strftime("damaged-%Y%m%dT%H%M%SZ", time.gmtime())))
             sync_path(store.parent)
             self._log.warning(
@@ -170,6 +189,9 @@ class StoreRepair:
             )
         store.mkdir(mode=0o700)
         self._prepare()
+        for loss in losses:
+            record_loss(self._data, loss)
+        self._intact.clear()
         self._finding, self._suspected_s = "", -COMPARE_S
 
     async def _until_logged(self, relay: LogRelay) -> None:
@@ -184,6 +206,7 @@ class StoreRepair:
         while True:
             size = await asyncio.to_thread(_size_of, self._data / STORE)
             await asyncio.sleep(max(SCRUB_S, size / SCRUB_BYTES_PER_S))
+            positions = await asyncio.to_thread(stored_positions, self._data)
             for block in await find_bad_blocks(self._data):
                 if block.torn or block in self._tolerated:
                     continue
@@ -191,10 +214,12 @@ class StoreRepair:
                     return
                 preserve_blocks(self._data, [block])
                 self._tolerated.append(block)
+            self._intact["checksums"] = positions
 
     async def _until_incomplete(self) -> None:
         while True:
             due_s, passes = time.monotonic() + COMPARE_S, 0
+            positions = await asyncio.to_thread(stored_positions, self._data)
             while self._unconfirmed and time.monotonic() < due_s:
                 with suppress(AgentBusError):  # The other servers cannot be reached.
                     async with connect(self._machine(), other_urls(self._machine())) as transport:
@@ -204,6 +229,7 @@ class StoreRepair:
                 await asyncio.sleep(backoff_s(passes, 0.5, 30.0))
                 passes += 1
             if not self._unconfirmed:
+                self._intact["comparison"] = positions
                 self._inconclusive = 0
                 self._uncompared.reset()
             await asyncio.sleep(COMPARE_S * random.uniform(0.8, 1.2))  # The servers should not compare at once.

@@ -92,7 +92,7 @@ def preserve_blocks(data: Path, blocks: Iterable[BadBlock]) -> None:
             log.warning("the store still has damage that was reported earlier", file=str(block.path), copy=str(earlier))
             continue
         if not block.torn:
-            _record_loss(data / LOSSES, f"bad records in {block.stream.name}")
+            record_loss(data, f"bad records in {block.stream.name}")
         fields = {"file": str(block.path), "copy": _copy_block(data, block)}
         if block.torn:
             log.warning("a file of the store ends in an incomplete write, so messages may be missing", **fields)
@@ -122,7 +122,9 @@ def _earlier_copy(data: Path, block: BadBlock) -> Path | None:
     return None
 
 
-def _record_loss(file: Path, finding: str) -> None:
+def record_loss(data: Path, finding: str) -> None:
+    """Add a line to `LOSSES`, which is reported as a problem until an operator deletes the file."""
+    file = data / LOSSES
     with suppress(OSError):  # A broken disk may refuse the write.
         known = file.read_bytes().splitlines() if file.exists() else []
         replace_file(file, b"\n".join(sorted({*known, finding.encode()})))

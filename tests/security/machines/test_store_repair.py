@@ -17,13 +17,15 @@ from agentbus.security.realm import _store_repair
 from agentbus.security.realm._machine_files import MachineFile
 from agentbus.security.realm._peer_replicas import check_replaceable, has_majority
 from agentbus.security.realm._restore_access import operator_connection
+from agentbus.security.realm._skipped_events import stored_positions
 from agentbus.security.realm._store_repair import FINDING, StoreRepair
-from agentbus.transports.embedded._store_check import stream_folders
+from agentbus.transports.embedded._store_check import LOSSES, stream_folders
 from agentbus.transports.nats._replica_comparison import ReplicaComparison
 from agentbus.transports.nats._snapshots import call, request
 from harness.damaged_stores import blocks_of, flipped_bit, lost_file, lost_tail, until_complete, zeroed_block
 from harness.machine_fleet import Fleet
 from harness.waiting import until
+from tests.security.machines.test_skipped_events import receive_events
 from tests.transports.server_world import alive
 from tests.transports.test_store_check import contents, filled
 from tests.virtual_loop import VirtualLoop
@@ -118,6 +120,30 @@ async def test_machine_repairs_a_lost_file_and_a_bit_that_flips_while_it_runs(cl
     assert set_aside(cluster, 1) == set_aside(cluster, 2) == []
     await until_refused(cluster, 3, [deleted], "none of this server's streams")
     await check_that_the_only_replica_of_a_consumer_prevents_a_repair(cluster)
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(400)
+async def test_repair_lists_the_damaged_events_that_a_consumer_has_passed(cluster, monkeypatch):
+    async def after_the_damage(data, find=_store_repair.find_bad_blocks):
+        if data == cluster.data(3) and is_running:
+            await is_damaged.wait()
+        return await find(data)
+
+    is_running, is_damaged = False, asyncio.Event()
+    await cluster.stop(3)
+    monkeypatch.setattr(_store_repair, "SCRUB_S", 1.0)
+    monkeypatch.setattr(_store_repair, "find_bad_blocks", after_the_damage)
+    await cluster.start(3, enroller=False)
+    is_running = True
+    async with operator_connection(cluster.realm) as transport:
+        await until_complete(transport, LOG)
+        flipped_bit(blocks_of(cluster.data(3), LOG))
+        await receive_events(transport, "till", 25)
+    await until(lambda: any(each.delivered >= 25 for each in stored_positions(cluster.data(3)).values()))
+    is_damaged.set()
+    await until(lambda: set_aside(cluster, 3) and (cluster.data(3) / LOSSES).exists(), within_s=180)
+    assert (cluster.data(3) / LOSSES).read_text() == f"possibly skipped by consumer till: events 8 to 15 of {LOG}"
 
 
 async def check_that_the_only_replica_of_a_consumer_prevents_a_repair(cluster):
