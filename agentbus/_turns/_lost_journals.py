@@ -1,8 +1,9 @@
 """Keeps an accepted turn from being mistaken for a turn whose journal was removed after its end.
 
 A turn's event without a journal is skipped, because the log keeps finished events, and delivers them to a new consumer.
-An unfinished turn can lack its journal in two ways. A backup copies the journals before the log. And `JournalSweeper`
-removes a journal that nobody has claimed once the log has no event of its age, which can be a dead letter by then.
+An unfinished turn can lack its journal in two ways. A backup of agentbus 0.5.0 has older journals than events. And
+`JournalSweeper` removes a journal that nobody has claimed once the log has no event of its age, which can be a dead
+letter by then.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from ..agents._handler_context import Context, bus_of
 from ..errors import AgentBusError, Conflict
 from ..messaging._bus import Bus
 from ..messaging._durable._durable_streams import log_spec
-from ..messaging._durable._restore_marks import whole_marks
+from ..messaging._durable._restore_marks import restore_marks
 from ..storage._key_value_bucket import Bucket
 from ..storage._store_access import get_confirmed, stream_of
 from ..storage.turns._model import withdrawn
@@ -48,8 +49,8 @@ async def _is_from_end_of_backup(ctx: Context) -> bool:
         return False
     log = await transport.stream_layout(log_spec(ctx.realm, StreamLimits()).name)
     return any(
-        delivery.sequence <= mark.end and mark.states_s - ENDED_S < delivery.stored_s < mark.backup_s + ENDED_S
-        for mark in (whole_marks(log.metadata) if log else ())
+        delivery.sequence <= end and abs(delivery.stored_s - backup_s) < ENDED_S
+        for end, backup_s in (restore_marks(log.metadata) if log else ())
     )
 
 

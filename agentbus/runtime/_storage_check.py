@@ -16,6 +16,7 @@ from .._version import __version__
 from ..errors import ConfigurationError, NotConnected, StorageFailed
 from ..messaging._durable._durable_streams import log_spec
 from ..messaging._durable._realm_event_history import history_spec
+from ..messaging._durable._restore_marks import restore_marks
 from ..transports._format_version import migration_time_in
 from ..transports._interface import Transport, has_custom_permissions, has_role
 from ..transports._restore_check import RESTORING, partial_restore, sentinels
@@ -102,4 +103,6 @@ class StorageCheck:
             configs = await read_configs(transport, [log], timeout_s)
         if log in configs:
             transport.migration_time_s = migration_time_in(configs[log])
+            if marks := restore_marks(configs[log].get("metadata", {})):
+                transport.restored_end = marks[-1][0]
         self._has_passed = True

@@ -26,11 +26,13 @@ class TransportExtensions:
         makes_streams: Whether the connection may create, change and purge streams.
         has_role: Whether the connection is limited to a role, as in a realm with identities.
         migration_time_s: See the function `migration_time_s`.
+        restored_end: The last sequence number of the realm's log after its latest restore from a backup, or 0.
     """
 
     makes_streams: bool = True
     has_role: bool = False
     migration_time_s: float = 0.0
+    restored_end: int = 0
 
     # -- the server ------------------------------------------------------------------------------------------------
 

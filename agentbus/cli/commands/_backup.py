@@ -4,19 +4,15 @@ With identities, give --realm-dir or an operator's identity. The file is not enc
 It does not contain the realm's folder, content stores or other files of the nodes.
 
 The command lists each stream on standard error, and replaces the file only when the backup is complete. It saves the
-positions of durable handlers, then checkpoints, turns and entities as they were at one moment, then your buckets, the
-escrow ledgers, and the event log. It therefore contains the requests, payments and events of every step that is saved
-as done.
+events, dead letters, entities, checkpoints, turns, buckets and records of calls as they were at one moment.
 
-If a server's store is damaged, the check for damage fails, or the states change too fast to be saved at one moment, the
-command writes FILE.incomplete instead of FILE, and exits with status 1.
+If a server's store is damaged, the check for damage fails, or the streams change too fast to be saved at one moment,
+the command writes FILE.incomplete instead of FILE, and exits with status 1.
 
 The command cannot detect messages that all running servers have lost without a trace, such as the oldest file of a
-stream together with its index. Unless it prints a warning, each bucket is saved as it was at one moment.
+stream together with its index.
 
 If you open buckets with another realm=, back them up separately with that --realm.
-
-For an exact backup of entities, stop their nodes first.
 
 The names of realms without identities on one server should not overlap. The bucket eu_prices of the realm prod has the
 same stream as the bucket prices of the realm prod_eu. It is saved with prod_eu if that realm has durable events or

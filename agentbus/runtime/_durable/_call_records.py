@@ -13,6 +13,7 @@ from ...messaging._durable._records._stream import RecordStream
 from ...messaging._durable._records._sweeper import RecordSweeper
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._ports._sending_port import Port
+from ...transports._extensions import extensions_of
 from ...transports._format_version import migration_time_s
 from ...transports._interface import Job, storage_time_s
 
@@ -24,11 +25,12 @@ class EventRecords:
         self._port = port
         self._bus = port.bus
         self._consumer = consumer
+        self._restored_end = extensions_of(self._bus.transport).restored_end  # A restore resets the delivery counts.
         self.scope = RecordScope(consumer, notices=PublishingNotices(self._bus, consumer))
 
     def earlier(self, inbound: Inbound, job: Job) -> StoredRecords | None:
         """Return the records of an event that may have been attempted before. `Inbound.subscriber` must be set."""
-        if job.attempt == 1 and not getattr(job, "is_retried_letter", False):
+        if job.attempt == 1 and job.sequence > self._restored_end and not getattr(job, "is_retried_letter", False):
             return None
         return self.open(inbound, job)
 

@@ -1,10 +1,15 @@
-"""Saves the changes of buckets after their snapshots, up to one moment. `_cut` chooses that moment."""
+"""Saves the changes of buckets after their snapshots, up to one moment. `_cut` chooses that moment.
+
+A consumer's acknowledgements cannot be followed, so its position is read shortly before that moment. A few finished
+events are then delivered again after a restore, and need their records of calls. The backup therefore leaves out the
+messages that remove such records. If it has missed a record, which may have been removed, it reads the positions again.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import ExitStack, suppress
 from datetime import datetime
 from functools import partial
@@ -38,16 +43,37 @@ class _Poll(NamedTuple):
     received_s: float
 
 
-async def save_changes(transport: NatsTransport, saved: Mapping[str, int], writer: BackupWriter) -> SavedChanges:
-    """Save the messages after the sequence number in `saved` of each stream. Raises `StorageFailed`, `NotConnected`."""
+async def save_changes(
+    transport: NatsTransport,
+    saved: Mapping[str, int],
+    writer: BackupWriter,
+    *,
+    unsaved: Collection[str] = (),
+    records: str = "",
+    save_positions: Callable[[], Awaitable[None]] | None = None,
+) -> SavedChanges:
+    """Save the messages after the sequence number in `saved` of each stream. Raises `StorageFailed`, `NotConnected`.
+
+    Args:
+        unsaved: The streams that only need a position at the common moment, because their snapshots will follow.
+        records: The stream with the records of calls.
+        save_positions: Saves the positions of the consumers.
+    """
+
+    def include(name: str, change: SavedMessage) -> None:
+        if name not in unsaved and (name != records or change.body):
+            writer.change(name, change)
+
     now = asyncio.get_running_loop().time
+    if save_positions is not None:
+        await save_positions()
     polls = await _poll_all(transport, saved)
     clocks = {poll.leader: ServerClock(poll.leader) for poll in polls.values()}
-    cuts = {name: StreamCut(saved[name], clocks[polls[name].leader], partial(writer.change, name)) for name in saved}
+    cuts = {name: StreamCut(saved[name], clocks[polls[name].leader], partial(include, name)) for name in saved}
     deadline_s = inf
     with ExitStack() as inboxes:
         readers = [
-            _ChangeReader(transport, name, cut, *inboxes.enter_context(private_inbox(transport)))
+            _ChangeReader(transport, name, cut, *inboxes.enter_context(private_inbox(transport)), name not in unsaved)
             for name, cut in cuts.items()
         ]
         while True:
@@ -63,6 +89,10 @@ async def save_changes(transport: NatsTransport, saved: Mapping[str, int], write
             if is_exact or now() >= deadline_s:
                 break
             deadline_s = min(deadline_s, now() + CATCH_UP_S)  # The first round reads the backlog, and has no limit.
+            if save_positions is not None and records in cuts and cuts[records].awaits_poll:
+                await save_positions()
+                for cut in cuts.values():
+                    cut.restart()
             polls = await _poll_all(transport, saved)
     for reader in readers:
         await reader.close()
@@ -92,12 +122,15 @@ async def _poll(transport: NatsTransport, name: str) -> _Poll:
 class _ChangeReader:
     """Passes the messages of a stream to its cut. It creates its consumer only if the stream has changed."""
 
-    def __init__(self, transport: NatsTransport, stream: str, cut: StreamCut, inbox: str, receive: Receive) -> None:
+    def __init__(
+        self, transport: NatsTransport, stream: str, cut: StreamCut, inbox: str, receive: Receive, with_bodies: bool
+    ) -> None:
         self._transport = transport
         self._stream = stream
         self._cut = cut
         self._inbox = inbox
         self._receive = receive
+        self._with_bodies = with_bodies
         self._consumer = ""
         self._deliveries = 0
 
@@ -128,6 +161,7 @@ class _ChangeReader:
             "deliver_policy": "by_start_sequence",
             "opt_start_seq": self._cut.last_read + 1,
             "ack_policy": "none",
+            "headers_only": not self._with_bodies,
             "flow_control": True,
             "idle_heartbeat": nanoseconds(0.5),
             "inactive_threshold": nanoseconds(10),

@@ -1,6 +1,6 @@
 """Saves and restores the positions of durable consumers separately from their stream's snapshot.
 
-The log's consumers must be saved before the buckets, and its events after them. In addition, a cluster aborts a
+The log's consumers must be saved before the moment of the backup, and its events afterwards. A cluster also aborts a
 snapshot with consumers if any consumer does not answer, such as a temporary consumer on a server that is down.
 
 A position is the sequence number up to which all messages are acknowledged. A single server's snapshot also records

@@ -1,9 +1,10 @@
-"""Chooses a position in each of several buckets, so that together they show one moment. This module does no I/O.
+"""Chooses a position in each of several streams, so that together they show one moment. This module does no I/O.
 
 An agent can commit its state after it has received the reply of an agent in another bucket. A backup that has the
-first commit must have the second one too, because nothing would repeat the request. Two agents can call each other, so
-no order of the buckets guarantees that. The backup therefore follows the changes of all those buckets, and stops at a
-*consistent cut*, which includes every write that was acknowledged before an included write was sent.
+first commit must have the second one too, because nothing would repeat the request. Likewise, events cause commits, and
+commits cause events. No order of the streams guarantees that each effect has its cause. The backup therefore follows
+the changes of all those streams, and stops at a *consistent cut*, which includes every write that was acknowledged
+before an included write was sent.
 
 The backup alternately polls the ends of the streams, and reads up to those ends. The cut starts at the ends of the
 first poll, and moves past a waiting change for two reasons:
@@ -107,6 +108,15 @@ class StreamCut:
         """Whether every included change was stored before the last poll began."""
         return self._previous_end is not None and self.position <= self._previous_end
 
+    @property
+    def awaits_poll(self) -> bool:
+        """Whether the cut will move at least to the end of the next poll, as it must after a missed change."""
+        return self._exact_from == inf
+
+    def restart(self) -> None:
+        """Make the cut include everything that was stored before the next poll."""
+        self._exact_from = inf
+
     def polled(self, end: int, server_s: float) -> None:
         """Record the result of a poll. All streams must be polled after all of them have been read."""
         if self._polled_s is None:
@@ -115,7 +125,7 @@ class StreamCut:
             self._previous_end = self.end
         self._polled_s = server_s
         self.end = max(end, self.last_read)
-        if self._exact_from == inf:
+        if self.awaits_poll:
             self._exact_from = self.end
 
     def read(self, message: SavedMessage) -> None:

@@ -7,12 +7,12 @@ A file consists of `MAGIC`, records, and the SHA-256 of all bytes before it. A r
     C   a chunk of the stream's snapshot
     M   a `SavedMessage`, which was stored while the snapshot was taken: one line of JSON, and then the payload
     L   the name of an earlier stream, to which the following M records belong
-    A   the servers' time at which the states of the agents were saved
+    T   a stream's name and its `StreamEnd` as JSON
     P   a stream's name and the positions of its durable consumers as JSON
     W   a warning about damage, which a restore repeats
     E   the servers' time at the end of the backup; the last record
 
-Version 2 has no L and A records. Version 1 has no P and W records either, and its snapshots contain the consumers.
+Version 2 has no L and T records. Version 1 has no P and W records either, and its snapshots contain the consumers.
 """
 
 from __future__ import annotations
@@ -67,6 +67,19 @@ class SavedMessage(NamedTuple):
     body: bytes
 
 
+class StreamEnd(NamedTuple):
+    """Where a stream ended at the moment of the backup. A restore deletes the later messages of its snapshot.
+
+    Attributes:
+        sequence: All messages up to this sequence number stay.
+        in_outbox: The end of the outbox, if the stream copies one. Of the later messages, only the copies from beyond
+            this end are then deleted, because the other places are not rolled back.
+    """
+
+    sequence: int
+    in_outbox: int | None = None
+
+
 @dataclass(frozen=True, slots=True)
 class SavedStream:
     """A stream in a backup file. Its records start at `offset`."""
@@ -118,8 +131,8 @@ class BackupWriter:
     def consumers(self, stream: str, consumers: list[dict[str, Any]]) -> None:
         self._record(b"P", json.dumps([stream, consumers]).encode())
 
-    def states_saved(self, time_s: float) -> None:
-        self._record(b"A", json.dumps(time_s).encode())
+    def end(self, stream: str, end: StreamEnd) -> None:
+        self._record(b"T", json.dumps([stream, *end]).encode())
 
     def warning(self, text: str) -> None:
         self._record(b"W", text.encode())
@@ -185,7 +198,7 @@ class BackupReader:
     Attributes:
         id: The checksum, which identifies the backup.
         ended_s: The servers' time at the end of the backup.
-        states_s: The servers' time at which the states of the agents were saved, or None in an old file.
+        ends: The ends of the streams whose snapshots were taken after the moment of the backup.
         consumers: The durable consumers by stream. A stream without an entry keeps the consumers of its snapshot.
         warnings: The signs of damage that the backup has reported.
     """
@@ -206,9 +219,9 @@ class BackupReader:
         self.streams: list[SavedStream] = []
         self.consumers: dict[str, list[dict[str, Any]]] = {}
         self.warnings: list[str] = []
-        self.states_s: float | None = None
+        self.ends: dict[str, StreamEnd] = {}
         self._change_offsets: dict[str, list[int]] = {}  # where each series of a stream's M records starts
-        for kind, body in self._records(len(MAGIC), b"OSLAPWE"):
+        for kind, body in self._records(len(MAGIC), b"OSLTPWE"):
             if kind == b"O":
                 self.origin = BackupOrigin(**json.loads(body))
             elif kind == b"S":
@@ -217,8 +230,9 @@ class BackupReader:
                 self._change_offsets[config["name"]] = [file.tell()]
             elif kind == b"L":
                 self._change_offsets[body.decode()].append(file.tell())
-            elif kind == b"A":
-                self.states_s = json.loads(body)
+            elif kind == b"T":
+                name, *end = json.loads(body)
+                self.ends[name] = StreamEnd(*end)
             elif kind == b"P":
                 name, consumers = json.loads(body)
                 self.consumers[name] = consumers

@@ -64,9 +64,11 @@ def initial_size(backup: BackupReader, stream: SavedStream) -> int:
     """Return the ``max_bytes`` with which a stream is created."""
     if is_outbox(backup.origin.realm, stream.name):
         return min(stream.config["max_bytes"], SPARE_BYTES)
-    if _kind(backup, stream) not in ("log", "content"):
+    if (kind := _kind(backup, stream)) not in ("log", "content", "seen"):
         return stream.config["max_bytes"]
     changes = sum(len(change.body) + RECORD_BYTES for change in backup.changes(stream))
+    if kind == "seen":  # It keeps the records that were removed during the backup.
+        return max(stream.config["max_bytes"], stream.state["bytes"] + changes)
     return min(stream.config["max_bytes"], stream.state["bytes"] + changes + SPARE_BYTES)
 
 

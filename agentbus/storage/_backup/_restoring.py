@@ -16,10 +16,12 @@ from __future__ import annotations
 import asyncio
 import re
 import time
+from base64 import b64decode
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import batched
 from math import ceil
 from typing import NamedTuple
 
@@ -28,6 +30,7 @@ from ...errors import ConfigurationError, StorageFailed
 from ...messaging._durable._durable_streams import seen_spec
 from ...messaging._durable._realm_streams import realm_streams
 from ...messaging._durable._restore_marks import with_mark
+from ...messaging._sites._site_placement import outbox_name
 from ...messaging._sites._site_streams import first_outbox_sequence
 from ...transports._format_version import refuse_newer_format
 from ...transports._restore_check import RESTORING, sentinels
@@ -35,13 +38,13 @@ from ...transports._stream_specs import TTL, own_headers
 from ...transports.nats._domain_access import jetstream_of
 from ...transports.nats._jetstream import STREAM_MISSING, ApiError
 from ...transports.nats._paging import list_entries
-from ...transports.nats._protocol_parser import encode_headers
+from ...transports.nats._protocol_parser import encode_headers, parse_headers
 from ...transports.nats._snapshots import Json, call, list_streams, request, until_replicated
-from ...transports.nats._stream_configuration import without_rollups
+from ...transports.nats._stream_configuration import nanoseconds, without_rollups
 from ...transports.nats._transport import NatsTransport
 from .._revisions import Revisions, records_offsets
 from ._consumer_positions import restore_consumers
-from ._file import BackupReader, SavedMessage, SavedStream
+from ._file import BackupReader, SavedMessage, SavedStream, StreamEnd
 from ._restored_limits import age_limits, enlarge, initial_size
 from ._saving import Progress, is_outbox
 from ._uploading import time_of_a_write, until_flushed, upload
@@ -53,6 +56,8 @@ CLEAN_UP_S = 0.1
 GAP = "agentbus-gap"
 """The subject of the messages that use up the sequence numbers of overwritten values."""
 AT_ONCE, AT_ONCE_BYTES = 256, 1 << 20
+DELETES_AT_ONCE = 16
+_NO_MESSAGE = 10037
 _ROLLUP = "Nats-Rollup"
 _DURATION = re.compile(r"(\d{1,18}(?:\.\d+)?)(h|ms|m|s|$)")
 _UNITS_S = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 0.001, "": 1.0}
@@ -255,7 +260,11 @@ async def _stage(
     config["allow_msg_schedules"] = False  # A stream with schedules cannot refuse new messages when it is full.
     if backup.origin.account:  # The realm has identities.
         config = without_rollups(config)
-    staging = {"subjects": [prefix + ">"], "subject_transform": {"src": prefix + ">", "dest": ">"}, "sources": None}
+    staging: Json = {
+        "subjects": [prefix + ">"],
+        "subject_transform": {"src": prefix + ">", "dest": ">"},
+        "sources": None,
+    }
     if is_outbox(realm, stream.name):
         config["first_seq"] = first_outbox_sequence()
         await call(transport, f"STREAM.CREATE.{stream.name}", config | staging)
@@ -263,6 +272,11 @@ async def _stage(
     # The changes are replayed on one replica. Other replicas would apply the subject transform themselves, and could do
     # so too late, for example when they repeat their last writes after a crash.
     of_files = _release(backup.origin.server_version) < [2, 15]
+    cut = backup.ends.get(stream.name)
+    if cut and cut.sequence < stream.state["last_seq"] and of_files and not config.get("sources"):
+        # The server would remember the ids of the deleted messages, and drop their repetitions. Version 2.15 loads no
+        # ids from a snapshot.
+        staging["duplicate_window"] = nanoseconds(0.1)
     reconnects = transport.statistics().reconnects
     try:
         state = await upload(transport, config | staging, stream.state, chunks, of_files=of_files, write_s=write_s)
@@ -272,6 +286,8 @@ async def _stage(
         error.args = (f"{str(error).rstrip('.')}. The restore is incomplete. {remedy}, and repeat the restore.",)
         raise
     end = state["last_seq"]
+    if cut and cut.sequence < end:
+        await _truncate(transport, stream.name, cut, end, outbox_name(realm))
     if last_change := max((change.sequence for change in backup.changes(stream)), default=0):
         await call(transport, f"STREAM.INFO.{stream.name}")  # This waits for the stream's leader.
         await _replay(transport, prefix, config, _without_gaps(backup.changes(stream), end))
@@ -279,12 +295,33 @@ async def _stage(
     if config["num_replicas"] > 1:
         await call(transport, f"STREAM.UPDATE.{stream.name}", config | staging)
     if stream.name in (f"agentbus_{realm}_log", f"agentbus_{realm}_history"):
-        config["metadata"] = with_mark(metadata, end, backup.ended_s, backup.states_s)
+        config["metadata"] = with_mark(metadata, end, backup.ended_s)
     elif stream.name.startswith(buckets := f"KV_{realm}_") and records_offsets(stream.name.removeprefix(buckets)):
         revisions = Revisions.from_metadata(stream.name, metadata)
         now_s = max(time.time(), backup.ended_s)
         config["metadata"] = metadata | revisions.metadata_after_restore(max(end, last_change), now_s)
     return config
+
+
+async def _truncate(transport: NatsTransport, name: str, cut: StreamEnd, last: int, outbox: str) -> None:
+    """Delete the messages that were stored after the moment of the backup. Their sequence numbers stay used."""
+
+    async def delete(sequence: int) -> None:
+        try:
+            stored = await call(transport, f"STREAM.MSG.GET.{name}", {"seq": sequence})
+        except ApiError as error:
+            if error.number != _NO_MESSAGE:
+                raise
+            return
+        if cut.in_outbox is not None:
+            source, _, rest = parse_headers(b64decode(stored["message"]["hdrs"]))["Nats-Stream-Source"].partition(" ")
+            if source != outbox or int(rest.partition(" ")[0]) <= cut.in_outbox:
+                return
+        await call(transport, f"STREAM.MSG.DELETE.{name}", {"seq": sequence, "no_erase": True})
+
+    await call(transport, f"STREAM.INFO.{name}")  # This waits for the stream's leader.
+    for sequences in batched(range(cut.sequence + 1, last + 1), DELETES_AT_ONCE, strict=False):
+        await asyncio.gather(*map(delete, sequences))
 
 
 def _without_gaps(changes: Iterator[SavedMessage], last: int) -> Iterator[SavedMessage]:

@@ -1,21 +1,15 @@
 """Copies the streams of a running realm into a backup file.
 
-**Order.** The snapshots of different streams are not simultaneous. A stream that records that work is done is therefore
-copied before the streams that hold the effects of that work. After a restore, work may be repeated, but is not skipped.
-The log plays both roles. The positions of its consumers are saved before the buckets, and its events after them. One
-late snapshot is used instead of an early snapshot and a tail, because replayed events would lose their storage times
-and ids, and because the time for copying a large log would add to the work that is repeated.
+**One moment.** A restored realm must equal one that has crashed, but the snapshots of different streams are not
+simultaneous. The backup therefore moves them to a common moment (see `_cut`), from two sides:
 
-**Overwritten keys.** A snapshot ends at the sequence number that the stream had at its start. If a key is overwritten
-before the server has read its old value, the snapshot contains neither value. The backup therefore also saves the
-messages that were stored meanwhile, until it has the stream's exact contents at one moment.
+* The buckets and the records of calls lose their old values, so their snapshots come first. The backup then saves their
+  changes up to that moment. This also adds the keys that were overwritten before a snapshot had read them, of which the
+  snapshot has neither value.
+* The log and the dead letters only grow, so their snapshots come afterwards, and a restore deletes their newest
+  messages. Replayed events would lose their storage times, by which readers recognize them.
 
-**States.** Entities, checkpointed agents and turns record that their requests to each other are done, so no order suits
-their buckets. The backup follows the changes of all those buckets together, up to one moment (see `_cut`).
-
-**Entities.** An entity commits to its bucket and to the log, which are copied at different moments. The two copies fit
-together if the bucket has not changed during the backup. Otherwise the backup reports what a restore can repeat. The
-same applies to a checkpointed agent and its records.
+**Order.** The other streams are saved before or after that moment, so that work may be repeated, but is not skipped.
 
 **Outboxes.** Other streams copy an outbox. They would treat a restored outbox as new, and copy all its events again.
 The backup therefore saves only an outbox's settings, and waits until the log has copied the outbox's events.
@@ -26,13 +20,12 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from datetime import datetime
 from functools import partial
-from typing import Any, BinaryIO, NamedTuple
+from typing import Any, BinaryIO
 
-from ..._support._storage_defaults import ENTITY_PREFIX, ONE_KEY_PREFIX
-from ...errors import ConfigurationError, NotConnected, StorageFailed, Unauthorized
+from ...errors import ConfigurationError, NotConnected, StorageFailed
 from ...messaging._durable._realm_streams import realm_streams
 from ...messaging._sites._site_placement import outbox_name
 from ...messaging._sites._site_streams import content_outbox_name
@@ -42,33 +35,29 @@ from ...transports.nats._transport import NatsTransport
 from ._changes import save_changes
 from ._consumer_positions import durable_consumers
 from ._damage_check import DamageCheck, Finding
-from ._file import BackupOrigin, BackupWriter, DamagedData
+from ._file import BackupOrigin, BackupWriter, DamagedData, StreamEnd
 from ._trimming_pause import removed_messages, trimming_paused
 
-LOG_CONSUMERS = "the consumers of the log"
-STATES = "KV_{realm}_(checkpoints|" + ENTITY_PREFIX + ".+)"
-"""The buckets with the states of agents. An application's bucket with a checkpointed agent is saved with them."""
+STATES = "KV_{realm}_.+|agentbus_{realm}_seen"
+"""The streams whose changes are saved up to the common moment."""
+LETTERS = "agentbus_{realm}_dead"
 ORDER = (
-    "agentbus_{realm}_seen",  # A claim that an event was handled must not be newer than the event.
-    LOG_CONSUMERS,
     "agentbus_{realm}_shard_.+_out",  # Results refer to inputs and to the tokens of leases.
-    STATES,  # They record which handlers and steps have run, and those may write to an application's bucket.
-    "KV_{realm}_(?!escrow-).+",
-    "KV_{realm}_escrow-.+",  # An application's bucket may record that a payment was made.
-    "agentbus_{realm}_dead",  # A retried letter is deleted after its event has returned to the log.
-    "agentbus_{realm}_log",  # It has every event that a saved state records as published.
+    STATES,
+    LETTERS,  # They come soon after that moment, because an operator can delete them.
+    "agentbus_{realm}_log",
     "agentbus_{realm}_(?!register$).+",  # Inputs, payloads, history and voter sets.
     "agentbus_{realm}_register",  # It has every member of the voter sets, and the most used tokens.
 )
 ATTEMPTS, PATIENCE_S, PAUSE_S = 5, 180.0, 0.5
 """A failed copy is repeated at least this often and for this long."""
 NO_COMMON_MOMENT = (
-    "the backup may lack the effects of requests between agents, because their buckets changed too fast to be saved at "
-    "one moment. Take another backup on a computer near the servers, or when the load is lower."
+    "the backup may have effects without their causes, because the streams changed too fast to be saved at one moment. "
+    "Take another backup on a computer near the servers, or when the load is lower."
 )
-NEW_AGENT = (
-    "the backup may lack the effects of the requests of the agent {}, because that agent began to use its bucket after "
-    "the states of the other agents were saved. Take another backup."
+LETTERS_REMOVED = (
+    "the backup may lack failed events, because dead letters were retried or deleted while they were being saved. Take "
+    "another backup."
 )
 TRIMMED = (
     "the backup may lack events, because the log ran out of room and removed finished events while it was being saved. "
@@ -76,12 +65,6 @@ TRIMMED = (
 )
 type Progress = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
 """Takes a stream's name and size, and yields a function that receives the size of each transferred part."""
-
-
-class _Commit(NamedTuple):
-    agent: str
-    stream: str
-    sequence: int
 
 
 def is_outbox(realm: str, name: str) -> bool:
@@ -120,49 +103,80 @@ class _Backup:
         self._check = DamageCheck(transport, realm)
         self._findings: set[Finding] = set()
         self._saved: list[str] = []
-        self._states: dict[str, int] = {}  # the last saved sequence number of each bucket with states
-        self._has_common_moment = True
+        self._states: dict[str, int] = {}  # the last saved sequence number of each of the `STATES`
+        self._log = f"agentbus_{realm}_log"
+        self._dead = LETTERS.format(realm=realm)
+        self._trimmed = (self._log, f"agentbus_{realm}_content")
+        self._removed_events = 0  # how many messages the trimmed streams had lost before the common moment
+        self._removed_letters = 0
+        self._doubts: list[str] = []
 
     async def run(self) -> list[str]:
-        transport, realm, log = self._transport, self._realm, f"agentbus_{self._realm}_log"
+        transport, realm = self._transport, self._realm
         for name in await _streams(transport, realm):  # Check first, so that the snapshots follow each other closely.
             if not is_outbox(realm, name):
                 await self._check.of_leader(name)
-        commits = await _last_commits(transport, realm)
-        removed = await removed_messages(transport, realm)
         for pattern in ORDER:
             if pattern == STATES:
                 await self._save_states()
                 continue
-            streams = await _streams(transport, realm)  # A handler may have created a stream for its effects.
-            if pattern == LOG_CONSUMERS:
-                consumers = await durable_consumers(transport, log, self._warn) if log in streams else []
-                self._writer.consumers(log, consumers)
-            for name, stream in streams.items():
-                if _rank(realm, name) == pattern and name not in self._states:
+            for name, stream in (await _streams(transport, realm)).items():
+                if _rank(realm, name) == pattern:
                     await self._save_stream(stream)
+            if pattern == LETTERS and await removed_messages(transport, self._dead) > self._removed_letters:
+                self._doubts.append(LETTERS_REMOVED)
         if not self._saved:
             raise ConfigurationError(f"realm {realm!r} has no stored data at {transport.url}. Check --realm and --url.")
-        was_trimmed = await removed_messages(transport, realm) > removed
-        await self._finish(await _last_commits(transport, realm) - commits, was_trimmed=was_trimmed)
+        if await removed_messages(transport, *self._trimmed) > self._removed_events:
+            self._doubts.append(TRIMMED)
+        await self._finish()
         return self._saved
 
     async def _save_states(self) -> None:
-        """Save all buckets with the states of agents, as they were at one moment."""
+        """Save the `STATES` as they were at one moment, and the ends of the log and the dead letters at that moment."""
         transport, realm = self._transport, self._realm
-        while True:  # A saved state may depend on an agent whose bucket is new.
-            used = {commit.stream for commit in await _last_commits(transport, realm)}
+        growing = {self._log, self._dead, outbox_name(realm)} - {*self._saved}
+        known: set[str] = set()
+        ends: dict[str, int] = {}
+        while True:  # A saved change may depend on a stream that is new.
             streams = await _streams(transport, realm)
-            wanted = [name for name in streams if _rank(realm, name) == STATES or name in used]
-            if not (unsaved := [name for name in wanted if name not in self._states]):
-                return
-            for name in unsaved:
+            wanted = {name for name in streams if _rank(realm, name) == STATES or name in growing}
+            if wanted <= known:
+                break
+            known |= wanted
+            for name in sorted(wanted - growing - self._states.keys()):
                 self._states[name] = await self._save_stream(streams[name], with_changes=False)
-            copy = partial(save_changes, transport, self._states, self._writer)
-            changes = await _repeat(transport, self._states, copy, self._writer, self._warn)
-            self._states = changes.positions
-            self._has_common_moment = changes.is_exact
-            self._writer.states_saved(await _server_time(transport))
+            cut = partial(self._save_changes, wanted & growing)
+            ends = await _repeat(transport, wanted, cut, self._writer, self._warn)
+            self._states = {name: ends[name] for name in self._states}
+        for name in growing:  # A stream that is created after the moment keeps no message.
+            in_outbox = ends.get(outbox_name(realm)) if name == self._log else None
+            self._writer.end(name, StreamEnd(ends.get(name, 0), in_outbox))
+
+    async def _save_changes(self, growing: set[str]) -> dict[str, int]:
+        """Follow the saved and the `growing` streams up to one moment, and return their ends at that moment."""
+        transport, realm, writer = self._transport, self._realm, self._writer
+
+        async def save_positions() -> None:
+            for name in sorted(growing - {outbox_name(realm)}):
+                writer.consumers(name, await durable_consumers(transport, name, self._warn))
+
+        self._removed_events = await removed_messages(transport, *self._trimmed)
+        self._removed_letters = await removed_messages(transport, self._dead)
+        streams = await _streams(transport, realm)
+        starts = {name: streams[name]["state"]["last_seq"] for name in growing}
+        # With sites, an event counts as published when it is in the outbox, from which the log copies it later.
+        followed = {name: start for name, start in starts.items() if not streams[name]["config"].get("sources")}
+        changes = await save_changes(
+            transport,
+            self._states | followed,
+            writer,
+            unsaved=followed,
+            records=f"agentbus_{realm}_seen",
+            save_positions=save_positions,
+        )
+        self._doubts = [] if changes.is_exact else [NO_COMMON_MOMENT]
+        return starts | changes.positions
 
     async def _save_stream(self, stream: Mapping[str, Any], *, with_changes: bool = True) -> int:
         """Save a stream, and return the last sequence number of its snapshot."""
@@ -173,7 +187,7 @@ class _Backup:
             if is_outbox(self._realm, name):
                 writer.stream(config, state)
                 return 0
-            if name != f"agentbus_{self._realm}_log" and state["consumer_count"] and not _overwrites(config):
+            if name not in (self._log, self._dead) and state["consumer_count"] and not _overwrites(config):
                 writer.consumers(name, await durable_consumers(transport, name, self._warn))
             end, findings = await _save_with_retries(
                 transport, config, writer, self._check, advance, self._warn, with_changes
@@ -181,20 +195,9 @@ class _Backup:
         self._findings.update(findings)
         return end
 
-    async def _finish(self, new_commits: set[_Commit], *, was_trimmed: bool) -> None:
+    async def _finish(self) -> None:
         """Report the findings, and end the file. Raises `DamagedData`."""
-        for agent in sorted({commit.agent for commit in new_commits}):
-            self._warn(
-                f"Warning: the agent {agent} was running. After a restore, an event that it published during this "
-                "backup can be newer than its state, and can be published again. For an exact backup, stop the nodes "
-                "first."
-            )
-        doubts = [] if self._has_common_moment else [NO_COMMON_MOMENT]
-        if was_trimmed:
-            doubts.append(TRIMMED)
-        saved_later = {*self._saved} - self._states.keys()
-        doubts += sorted({NEW_AGENT.format(each.agent) for each in new_commits if each.stream in saved_later})
-        for text in (*(finding.text for finding in sorted(self._findings)), *doubts):
+        for text in (*(finding.text for finding in sorted(self._findings)), *self._doubts):
             self._writer.warning(text)
             self._warn(f"Warning: {text}")
         self._writer.finish(await _server_time(self._transport))
@@ -204,8 +207,8 @@ class _Backup:
                 f"the backup may be incomplete, because a store is damaged or could not be checked. {remedy}, and take "
                 "another backup."
             )
-        if doubts:
-            raise DamagedData(doubts[0])
+        if self._doubts:
+            raise DamagedData(self._doubts[0])
 
 
 async def _server_time(transport: NatsTransport) -> float:
@@ -221,22 +224,6 @@ async def _streams(transport: NatsTransport, realm: str) -> dict[str, Mapping[st
 
 def _overwrites(config: Json) -> bool:
     return config["max_msgs_per_subject"] > 0 and not config.get("sources")
-
-
-async def _last_commits(transport: NatsTransport, realm: str) -> set[_Commit]:
-    """Return the last commit of each entity and checkpointed agent."""
-    found: set[_Commit] = set()
-    for each in await list_streams(transport):
-        stream = each["config"]["name"]
-        if stream.startswith(prefix := f"KV_{realm}_{ENTITY_PREFIX}"):
-            found.add(_Commit(stream.removeprefix(prefix), stream, each["state"]["last_seq"]))
-        elif stream.startswith(f"KV_{realm}_"):
-            records = f"$KV.{stream.removeprefix('KV_')}.{ONE_KEY_PREFIX.format(agent='*')}partition.*"
-            with suppress(Unauthorized):  # No agent can use a bucket that the realm has removed.
-                for subject in await transport.subjects(stream, records):
-                    if record := await transport.last(stream, subject):
-                        found.add(_Commit(subject.split(".")[2], stream, record.sequence))
-    return found
 
 
 def _rank(realm: str, name: str) -> str:

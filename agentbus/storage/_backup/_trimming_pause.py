@@ -1,7 +1,7 @@
 """Keeps the events that the saved readers still need in the log, until the log itself is saved.
 
-The readers' positions are saved first, so an event that is finished and removed afterwards would be missing after a
-restore. The backup therefore announces itself with a temporary consumer, and the nodes postpone their removals. They
+The readers' positions are older than the log's snapshot, so an event that is removed in between would be missing after
+a restore. The backup therefore announces itself with a temporary consumer, and the nodes postpone their removals. They
 do not postpone them until publishers are refused, so the backup also checks that nothing was removed.
 """
 
@@ -52,9 +52,8 @@ async def trimming_paused(transport: NatsTransport, realm: str) -> AsyncGenerato
         await _try(transport, f"CONSUMER.DELETE.{log}.{name}", {})
 
 
-async def removed_messages(transport: NatsTransport, realm: str) -> int:
-    """Return how many events and pieces of payloads the realm has ever removed."""
-    names = f"agentbus_{realm}_log", f"agentbus_{realm}_content"
+async def removed_messages(transport: NatsTransport, *names: str) -> int:
+    """Return how many messages were ever removed from some streams."""
     states = [each["state"] for each in await list_streams(transport) if each["config"]["name"] in names]
     return sum(state["last_seq"] - state["messages"] for state in states)
 

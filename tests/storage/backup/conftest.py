@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from agentbus.storage._backup import _saving
-from agentbus.storage._backup._file import atomic_file, open_backup
+from agentbus.storage._backup._file import BackupWriter, atomic_file, open_backup
 from agentbus.storage._backup._restoring import fill, finish
 from agentbus.storage._backup._saving import Progress, save
 from agentbus.transports.nats import NatsTransport
@@ -48,9 +48,13 @@ def file(tmp_path: Path) -> Path:
 def log_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """Save the log before the buckets, as in a backup file of version 1."""
     log = "agentbus_{realm}_log"
-    monkeypatch.setattr(
-        _saving, "ORDER", (log, *(each for each in _saving.ORDER if each not in (log, _saving.LOG_CONSUMERS)))
-    )
+    monkeypatch.setattr(_saving, "ORDER", (log, *(each for each in _saving.ORDER if each != log)))
+
+
+@pytest.fixture
+def whole_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Restore the events that are newer than the buckets too, as with a backup file of version 2."""
+    monkeypatch.setattr(BackupWriter, "end", lambda *_: None)
 
 
 def quiet(name: str, size: int) -> nullcontext[Callable[[int], None]]:

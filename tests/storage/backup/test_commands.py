@@ -122,9 +122,9 @@ async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, ne
     async with connected(old.url) as transport:
         bucket, save_changes = await Bucket.open(transport, "things", realm=realm), _saving.save_changes
 
-        async def change_first(*arguments):
+        async def change_first(*arguments, **options):
             await bucket.put("key", b"changed during the backup")
-            return await save_changes(*arguments)
+            return await save_changes(*arguments, **options)
 
         with monkeypatch.context() as patch:
             patch.setattr(_saving, "save_changes", change_first)
@@ -293,7 +293,16 @@ async def test_machines_are_restored_by_the_guide_and_a_used_token_stays_used(ag
 
 
 @pytest.mark.extended
-async def test_a_restored_hub_and_its_site_exchange_new_events_and_repeat_none(tmp_path, file):
+async def test_a_restored_hub_and_its_site_exchange_new_events_and_repeat_none(tmp_path, file, monkeypatch):
+    async def pay_after_the_moment(transport, config, *rest, save=_saving._save_with_retries):
+        if config["name"].endswith("_log"):
+            async with network.node("hub", "late", agents={"till": (late := PlainTill())}) as office:
+                await pay(office, [7])  # The restore deletes this event.
+                await pay(shop, [8])  # The site is not rolled back, so this event stays.
+                await until(lambda: {7, 8} <= {*late.numbers}, within_s=120)
+        return await save(transport, config, *rest)
+
+    monkeypatch.setattr(_saving, "_save_with_retries", pay_after_the_moment)
     async with copying(tmp_path) as network:
         at_hub, at_site = PlainTill(), PlainTill()
         async with network.node("north", "shop", agents={"till": at_site}) as shop:
@@ -305,7 +314,7 @@ async def test_a_restored_hub_and_its_site_exchange_new_events_and_repeat_none(t
             async with network.node("hub", "office") as office:
                 await pay(office, [3])  # The hub loses this event, but the site has copied it.
                 await pay(shop, [4])  # The hub copies this event again.
-                await until(lambda: len(at_site.numbers) == 4)
+                await until(lambda: len(at_site.numbers) == 6)
             network.kill("hub")
             shutil.rmtree(network.home("hub") / "jetstream")
             await network.start("hub")
@@ -315,4 +324,4 @@ async def test_a_restored_hub_and_its_site_exchange_new_events_and_repeat_none(t
                 await pay(office, [5])
                 await pay(shop, [6])
                 await until(lambda: {5, 6} <= {*at_hub.numbers} & {*at_site.numbers}, within_s=120)
-    assert (sorted(at_hub.numbers), sorted(at_site.numbers)) == ([1, 2, 4, 5, 6], [1, 2, 3, 4, 5, 6])
+    assert (sorted(at_hub.numbers), sorted(at_site.numbers)) == ([1, 2, 4, 5, 6, 8], [1, 2, 3, 4, 5, 6, 7, 8])

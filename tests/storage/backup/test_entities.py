@@ -6,7 +6,6 @@ from agentbus import Node
 from agentbus.storage._backup import _saving
 from harness.machine_fleet import eventually
 from tests.cli.tabs import Tabs, Takings, balance, charge
-from tests.cli.test_entity_one_key import Safe, Till
 
 from .conftest import back_up, restore
 
@@ -53,11 +52,11 @@ async def test_backup_loses_no_event_between_two_entities_whenever_they_commit(
     await back_up(old.url, realm, file)
     await restore(new.url, file)
     async with Node(new.url, realm=realm, agents=[Tabs(), Takings()]) as node:
-        assert await eventually(lambda: balance(node, "all", "takings")) in (100, 200)
+        assert await eventually(lambda: balance(node, "all", "takings")) == 100
 
 
 @pytest.mark.usefixtures("log_first")
-async def test_backup_of_a_running_entity_warns_and_skips_no_later_event(old, new, realm, file, capsys, monkeypatch):
+async def test_entity_that_is_ahead_of_the_restored_log_skips_no_later_event(old, new, realm, file, monkeypatch):
     async def save_and_commit(transport, config, *rest, save=_saving._save_with_retries):
         findings = await save(transport, config, *rest)
         if config["name"].endswith("_log"):
@@ -70,30 +69,8 @@ async def test_backup_of_a_running_entity_warns_and_skips_no_later_event(old, ne
     async with Node(old.url, realm=realm, agents=[Tabs()]) as node:
         await charge(node, "ann", 100)
         await back_up(old.url, realm, file)
-    assert "the agent tabs was running. After a restore, an event" in capsys.readouterr().out
     await restore(new.url, file)
     async with Node(new.url, realm=realm) as till:
         await charge(till, "ann", 1000)
         async with Node(new.url, realm=realm, agents=[Tabs()]):
             assert await balance(till, "ann") == 1150
-
-
-@pytest.mark.parametrize(("agent", "name"), [(Till, "till"), (Safe, "safe")])
-async def test_backup_warns_only_of_an_agent_with_one_key_that_commits(
-    old, realm, file, capsys, monkeypatch, agent, name
-):
-    async def save_and_run(transport, config, *rest, save=_saving._save_with_retries):
-        if config["name"].endswith("_log"):
-            await run()
-        return await save(transport, config, *rest)
-
-    async def run():
-        async with Node(old.url, realm=realm, agents=[agent()]):
-            pass
-
-    await run()
-    await back_up(old.url, realm, file)
-    assert "was running" not in capsys.readouterr().out
-    monkeypatch.setattr(_saving, "_save_with_retries", save_and_run)
-    await back_up(old.url, realm, file)
-    assert f"the agent {name} was running" in capsys.readouterr().out

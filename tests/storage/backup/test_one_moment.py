@@ -109,21 +109,6 @@ async def test_receiver_that_first_starts_during_a_backup_is_saved(old, new, rea
         assert [await transfer(node, name) for name in "ab"] == [-100, 100]
 
 
-async def test_backup_is_incomplete_if_a_state_is_saved_after_the_others(old, realm, file, monkeypatch):
-    async def start_a_sender(stream):
-        if stream.endswith("_audit"):
-            await node.add(OwnVault(), name="b")
-            await transfer(node, "b", "a", 100)
-
-    after_each_snapshot(monkeypatch, start_a_sender)
-    async with Node(old.url, realm=realm, agents={"a": Bank()}) as node:
-        for name in ("audit", "vaults"):
-            await Bucket.open(node, name)
-        with pytest.raises(DamagedData, match="the agent b, because that agent began to use its bucket"):
-            await back_up(old.url, realm, file)
-    assert not file.exists()
-
-
 async def test_backup_is_incomplete_if_it_finds_no_common_moment(old, realm, file, monkeypatch):
     async def write_and_poll(*arguments, poll=_changes._poll_all):
         await buckets[0].put("key", b"")

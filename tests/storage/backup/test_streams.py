@@ -20,7 +20,7 @@ from agentbus.entities._codec import EntityPartition
 from agentbus.entities._records import encode_record
 from agentbus.errors import ConfigurationError, StorageFailed
 from agentbus.messaging._durable._durable_streams import seen_spec
-from agentbus.messaging._durable._restore_marks import restore_marks, whole_marks, with_mark
+from agentbus.messaging._durable._restore_marks import restore_marks, with_mark
 from agentbus.runtime import _storage_check
 from agentbus.sharding import Journal, ShardJob
 from agentbus.storage import Bucket, Put
@@ -68,13 +68,13 @@ async def test_a_backup_takes_causes_before_effects_and_leaves_out_a_realm_with_
             await Journal(node.transport, name, ShardJob(name="job", shards=1)).ensure()
         await buckets(old.url, name, "escrow-bank", "audit", "entity-tabs", "checkpoints", "shard-job-leases")
     assert [name.replace(f"{realm}_", "") for name in await back_up(old.url, realm, file)] == [
-        "agentbus_seen",
         "agentbus_shard_job_out",
+        "KV_audit",
         "KV_checkpoints",
         "KV_entity-tabs",
-        "KV_audit",
-        "KV_shard-job-leases",
         "KV_escrow-bank",
+        "KV_shard-job-leases",
+        "agentbus_seen",
         "agentbus_dead",
         "agentbus_log",
         "agentbus_shard_job_in",
@@ -132,9 +132,9 @@ async def test_keys_that_are_overwritten_during_the_snapshot_are_restored_as_of_
 async def test_changes_during_the_snapshot_keep_their_revisions_and_expiry_times(old, new, realm, file, monkeypatch):
     save_changes, revisions = _saving.save_changes, []
 
-    async def overwrite_first(*arguments):
+    async def overwrite_first(*arguments, **options):
         revisions.extend([await bucket.put("key", b"%d" % number, ttl_s=3600) for number in range(5)])
-        return await save_changes(*arguments)
+        return await save_changes(*arguments, **options)
 
     monkeypatch.setattr(_saving, "save_changes", overwrite_first)
     async with connected(old.url) as transport:
@@ -196,7 +196,6 @@ def an_hour_ahead(partition, holder):
 def test_restore_marks_list_each_restore_and_survive_an_edit():
     assert restore_marks(with_mark(with_mark({}, 10, 100.0), 50, 200.0)) == [(10, 100.0), (50, 200.0)]
     assert restore_marks({"agentbus-restores": "edited"}) == []
-    assert whole_marks(with_mark({"agentbus-restores": "[[1, 9.0]]"}, 2, 20.0, 10.0)) == [(1, 9, 9), (2, 20, 10)]
 
 
 async def test_a_backup_outlasts_many_aborted_snapshots_but_not_forever(old, realm, file, monkeypatch):

@@ -44,6 +44,7 @@ async def back_up_under_load(url, realm, file, monkeypatch, count, size, before=
         return (await node.transport.stream_state(node.streams.log)).messages
 
 
+@pytest.mark.usefixtures("whole_log")
 async def test_log_postpones_its_removals_until_the_backup_has_ended(old, new, realm, file, monkeypatch):
     assert await back_up_under_load(old.url, realm, file, monkeypatch, 41, 20_000) < 41
     await restore(new.url, file)

@@ -6,7 +6,6 @@ import pytest
 
 from agentbus import Agent, Message, Node, rpc
 from agentbus.storage._backup import _saving
-from agentbus.storage._backup._file import BackupWriter
 from harness.waiting import poll_until
 
 from .conftest import back_up, restore
@@ -31,9 +30,10 @@ class Shop(Agent):
         self.sold.append(name)
 
 
-@pytest.mark.parametrize(("request_id", "longer_s"), [(None, 0), ("7", 0), (None, 7200)])
-async def test_turn_that_is_requested_during_a_backup_runs_after_the_restore(
-    old, new, realm, file, monkeypatch, request_id, longer_s
+@pytest.mark.usefixtures("whole_log")
+@pytest.mark.parametrize("request_id", [None, "7"])
+async def test_turn_that_is_requested_during_an_earlier_backup_runs_after_the_restore(
+    old, new, realm, file, monkeypatch, request_id
 ):
     async def order_and_save(transport, config, *rest, save=_saving._save_with_retries):
         if config["name"].endswith("_log"):
@@ -41,8 +41,6 @@ async def test_turn_that_is_requested_during_a_backup_runs_after_the_restore(
         return await save(transport, config, *rest)
 
     monkeypatch.setattr(_saving, "_save_with_retries", order_and_save)
-    finish = BackupWriter.finish
-    monkeypatch.setattr(BackupWriter, "finish", lambda writer, ended_s: finish(writer, ended_s + longer_s))
     monkeypatch.setattr("agentbus._turns._turn_runner.FRESH_S", 0.0)
     async with Node(old.url, realm=realm, agents=[Shop()]) as node:
         await node.request(Order(name="before"), Order, to="shop")
