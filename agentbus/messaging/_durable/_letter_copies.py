@@ -11,7 +11,11 @@ from hashlib import blake2s
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from .._bus import Bus
     from ._dead_letters import DeadLetter
+
+INDEX_S = 300.0
+"""Seconds after which an index is built again, so that it forgets the letters that other nodes have removed."""
 
 
 def identity_of(letter: DeadLetter) -> bytes:
@@ -42,6 +46,10 @@ class LetterIndex:
             self.last = letter.number
             self._numbers.setdefault(identity_of(letter), []).append(letter.number)
 
+    def has_missed(self, letter: DeadLetter) -> bool:
+        """Return whether a letter's number was passed without it. A restored stream uses its numbers again."""
+        return letter.number <= self.last and letter.number not in self._numbers.get(identity_of(letter), ())
+
     def others(self, letter: DeadLetter) -> list[int]:
         """Return the numbers of a letter's copies, which may have been dropped meanwhile."""
         return [number for number in self._numbers.get(identity_of(letter), ()) if number != letter.number]
@@ -49,3 +57,23 @@ class LetterIndex:
     def remove(self, letter: DeadLetter) -> None:
         """Forget a letter and its copies."""
         self._numbers.pop(identity_of(letter), None)
+
+
+class SharedLetterIndex:
+    """A node's `LetterIndex`, which must outlast each object of `Node.dead_letters`. Get it with `Bus.shared`."""
+
+    def __init__(self, bus: Bus) -> None:
+        self._now = bus.loop.time
+        self._index = LetterIndex()
+        self._created_s = self._now()
+
+    def index_for(self, letter: DeadLetter) -> LetterIndex:
+        """Return an index that has a stored letter, or that has not reached it."""
+        if self._index.has_missed(letter) or self._now() > self._created_s + INDEX_S:
+            self._index = LetterIndex()
+            self._created_s = self._now()
+        return self._index
+
+    def remove(self, letter: DeadLetter) -> None:
+        """See `LetterIndex.remove`."""
+        self._index.remove(letter)
