@@ -3,7 +3,7 @@
 import pytest
 
 from agentbus import AgentBusError, Message, rpc
-from agentbus.entities import Entity
+from agentbus.entities import Entity, _changes
 
 from .journal import Read, simulated
 
@@ -57,3 +57,18 @@ async def test_read_only_request_may_look_up_missing_keys(sim):
     for name in CHANGES:
         with pytest.raises(AgentBusError, match="has changed key"):
             await node.request(Read(key="k", text=name), Read, to="stores")
+
+
+@simulated
+async def test_read_only_request_serializes_the_state_once(sim, monkeypatch):
+    node = await sim.node("a", agents=[Stores()])
+    await node.request(Stock(rooms={"cellar": Shelf()}), Stock, to="stores")
+    states, serialize = [], _changes.serialize
+
+    def record(message, *options):
+        states.append(message)
+        return serialize(message, *options)
+
+    monkeypatch.setattr(_changes, "serialize", record)
+    await node.request(Read(key="k", text="map"), Read, to="stores")
+    assert len(states) == 1
