@@ -46,10 +46,13 @@ from ._signal_races import OpenReceive, SignalRace
 from ._signal_targets import mailbox_of
 from ._step_matching import Match
 from ._step_runner import StepRunner
-from ._waiting import LONG_S, RETRY_S
+from ._waiting import LONG_S, POLL_S, RETRY_S
 
 LONGEST_PARKING_S = 7 * 86400.0
 """A turn without a timeout is replayed this often, because a stored wait needs an end."""
+MANY_SIGNALS = 8
+"""A turn with this many signals may wait in its handler until the first poll. If it were parked at once, each signal of
+a quick series would replay all earlier ones."""
 TRUST_S = 60.0
 """Seconds for which a signal of a sender that is not known yet holds back the later signals."""
 
@@ -140,6 +143,7 @@ class TurnSignals:
         due_s = self._deadline_s(step, timeout_s)
         self._race.set_deadline(reader, due_s)
         revision = None
+        stays_until_s = self._facts.clock() + POLL_S / 2 if len(self._taken) >= MANY_SIGNALS else -inf
         while True:
             changed = self._race.changed
             # Only a read that starts after the deadline can prove a timeout. A timer can fire slightly early.
@@ -160,7 +164,8 @@ class TurnSignals:
                 await changed.wait()
             else:
                 left_s = min(max(0.0, due_s - self._facts.clock()), LONGEST_PARKING_S)
-                revision = await self._facts.waits.wait(revision, left_s, is_timer=True, is_long=left_s > LONG_S)
+                is_long = left_s > LONG_S and self._facts.clock() >= stays_until_s
+                revision = await self._facts.waits.wait(revision, left_s, is_timer=True, is_long=is_long)
         self._race.set_deadline(reader, None)
         if signal is None:
             source = "" if reader.sender is None else f" from {reader.sender!r}"

@@ -1,4 +1,4 @@
-"""The checks of a turn's signals read each value of a long journal once."""
+"""The work for a signal does not grow with the turn's journal."""
 
 import asyncio
 
@@ -10,7 +10,9 @@ from agentbus._turns._journal_cache import SHORT_VALUES, JournalCache
 from agentbus._turns._journal_store import JournalStore
 from agentbus._turns._journal_writer import key_of
 from agentbus._turns._machine import StepFinished, StepId
+from agentbus._turns._receiving import MANY_SIGNALS
 from agentbus._turns._replay_state import ReplayState
+from agentbus._turns._waiting import POLL_S
 from agentbus.errors import CheckpointInvalid
 from tests.entities.journal import simulated
 
@@ -42,7 +44,7 @@ async def test_work_for_a_signal_does_not_grow_with_the_journal(sim, entries_rea
     async def body(ctx):
         received = []
         for _ in range(count):
-            received += await receiving(timeout_s=30)(ctx)  # A longer wait would park and replay the turn.
+            received += await receiving()(ctx)
             await ctx.step("work", asyncio.sleep, work_s)
         return received
 
@@ -55,6 +57,31 @@ async def test_work_for_a_signal_does_not_grow_with_the_journal(sim, entries_rea
     assert len(entries_read) < 25 * count
     await flood(sim, web)
     assert await signals_in_log(web) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("concurrency", "replays"), [(4, 0), (1, 5)])
+@simulated
+async def test_turn_with_many_signals_stays_in_a_spare_slot_until_they_pause(sim, concurrency, replays):
+    runs = []
+
+    async def body(ctx):
+        runs.append(sim.now())
+        return await receiving(MANY_SIGNALS + 6)(ctx)
+
+    async def runs_for(count, pause_s):
+        runs.clear()
+        for _ in range(count):
+            await sim.sleep(pause_s)
+            await turn.signal(Decision())
+        await sim.sleep(1)
+        return len(runs)
+
+    _, turn = await started(sim, reviewer(body, concurrency=concurrency))
+    assert await runs_for(MANY_SIGNALS, 1) == MANY_SIGNALS
+    assert await runs_for(5, 5) == replays
+    assert await runs_for(1, POLL_S + 1) == 1
+    assert len(await texts(turn)) == MANY_SIGNALS + 6
 
 
 class Journals:
