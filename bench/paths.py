@@ -3,6 +3,7 @@
 * `parsing`: a declared message whose sender has added fields, against protobuf's parser for the same type.
 * `gateway`: a request over plain HTTP, against a Starlette application that calls the same agent through `from_dict`.
 * `dicts`: `from_dict` for lists of numbers, against protobuf's `ParseDict`.
+* `series`: one signal of a turn, and one retry of a dead letter, in a long series against a short one, in a simulation.
 * `simulation`: an idle day with `Simulation.sleep`, extrapolated from a shorter time.
 * `start`: the time until the README's `hello.py` answers, against the same program in FastStream. Both run in the
   environment of the peers (see `make bench`), with cached bytecode, and connect to a server that is already running.
@@ -24,7 +25,7 @@ from typing import Any
 
 from google.protobuf import descriptor_pool, json_format, message_factory
 
-from agentbus import Agent, Context, Message, from_dict, rpc
+from agentbus import Agent, Context, Message, from_dict, on, rpc
 from agentbus.entities import Entity, EntityContext
 from agentbus.testing import Simulation
 
@@ -145,6 +146,54 @@ def simulation(rounds: int) -> list[bool]:
     return []
 
 
+class Collector(Agent):
+    is_broken = True
+
+    @rpc(Row, Row, durable=True, signals=(Row,))
+    async def collect(self, row: Row, ctx: Context) -> Row:
+        for _ in range(row.count):
+            await ctx.receive(Row)
+        return row
+
+    @on(Row, durable="collector", max_deliver=1)
+    async def take(self, row: Row, ctx: Context) -> None:
+        if self.is_broken:
+            raise ValueError("broken on purpose")
+
+
+async def signal_s(count: int, sim: Simulation) -> float:
+    node = await sim.node("a", agents=[Collector()])
+    turn = await node.submit(Collector.collect, Row(name="a", count=count), to="collector", id="a")
+    start_s = time.process_time()
+    for number in range(count):
+        await turn.signal(Row(name="a", count=number))
+        await sim.sleep(0.1)
+    await turn.result()
+    await sim.sleep(3)  # The signals are acknowledged later.
+    return (time.process_time() - start_s) / count
+
+
+async def retry_s(count: int, sim: Simulation) -> float:
+    node = await sim.node("a", agents=[collector := Collector()])
+    for number in range(count):
+        await node.publish(Row(name="a", count=number), durable=True)
+    await sim.sleep(3)
+    collector.is_broken = False
+    letters = await node.dead_letters.ls()
+    start_s = time.process_time()
+    for letter in letters:
+        await node.dead_letters.retry(letter.number)
+    return (time.process_time() - start_s) / len(letters)
+
+
+def series(rounds: int) -> list[bool]:
+    counts, results = (20, 20, 40 * rounds), list[bool]()  # The first run loads the modules.
+    for what, scenario in ("a signal", signal_s), ("a retry of a dead letter", retry_s):
+        _, short_s, long_s = (Simulation().run(partial(scenario, count)) for count in counts)
+        results.append(report(f"{what} among {counts[2]}, and among {counts[1]}", long_s, short_s, 2))
+    return results
+
+
 def gateway(rounds: int) -> list[bool]:
     return [
         report(f"gateway, {what}", ours.elapsed_s, theirs.elapsed_s, 1.5, f", CPU {ours.cpu_s / theirs.cpu_s:.2f}x")
@@ -157,7 +206,7 @@ def start(rounds: int) -> list[bool]:
     return [report("start of hello.py", ours.elapsed_s, theirs.elapsed_s, 1, f", CPU {ours.cpu_s / theirs.cpu_s:.2f}x")]
 
 
-PARTS = {part.__name__: part for part in (parsing, gateway, dicts, simulation, start)}
+PARTS = {part.__name__: part for part in (parsing, gateway, dicts, series, simulation, start)}
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
