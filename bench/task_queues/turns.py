@@ -41,8 +41,8 @@ SETTLE_S = 0.6
 """Seconds after a round in which its delayed writes are still counted."""
 RATE_BARS = {1: 1.0, 16: None, 64: 2.0}
 """The required ratio to DBOS, by the number of concurrent turns."""
-SLOW_RATE_BARS = {1: 1.0, 16: 1.5, 64: 1.5}
-SYNC_BARS = {1: 6.0, 64: 2.0}
+SLOW_RATE_BARS = {1: 1.0, 4: None, 16: 1.5, 64: 1.5}
+SYNC_BARS = {1: 6.0, 4: None, 16: None, 64: 2.0}
 """The most syncs for each turn."""
 CLUSTER_WIDTHS = (1, 16)
 

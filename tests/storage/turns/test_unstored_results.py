@@ -9,6 +9,7 @@ from agentbus import Agent, Message, cooperative, on, rpc
 from agentbus._turns import _journal_writer
 from agentbus._turns._journal_store import JournalStore
 from agentbus.agents._handler_context import bus_of
+from agentbus.errors import ConfigurationError
 from tests.entities.journal import simulated
 
 RESULT = "the result"
@@ -179,6 +180,16 @@ async def test_output_follows_the_result(sim, events, kind):
 @simulated
 async def test_next_step_follows_the_result(sim, events, name):
     assert await sell(sim, events, lambda ctx: ctx.step(name, lambda: events.append("step"))) == ["stored", "step"]
+
+
+@simulated
+async def test_accusation_follows_the_result(sim, events):
+    async def then(ctx):
+        with pytest.raises(ConfigurationError):  # The node has no reproducer.
+            await ctx.accuse("witness", "lying")
+        events.append("checked")
+
+    assert await sell(sim, events, then) == ["stored", "checked"]
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
