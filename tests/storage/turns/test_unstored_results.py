@@ -200,8 +200,7 @@ async def test_delayed_events_keep_their_order_and_their_content(sim, events):
         ctx.publish(note)
         note.text = "second"
         ctx.publish(note)
-        while ctx.facts.journal.has_unstored_result:  # noqa: ASYNC110 - continues as early as it can
-            await asyncio.sleep(0 if events else SLOW_S)
+        await ctx.facts.journal.stored()  # The handler continues before the delayed events.
         await ctx.publish(Note(text="third"))
 
     assert await sell(sim, events, then) == ["stored", "first", "second", "third"]
