@@ -4,7 +4,7 @@ import subprocess
 import sys
 
 PROGRAM = """
-import asyncio, collections, gc, sys
+import asyncio, collections, sys
 
 executed = collections.Counter()
 
@@ -34,7 +34,6 @@ from agentbus.observability import configure
 
 assert configure()
 asyncio.run(main())
-assert gc.isenabled()
 
 # A dataclass evaluates its annotations. It ignores the error if that starts a circular import, which is then repeated.
 repeated = [file for file, count in executed.items() if count > 1 and file.endswith(".py")]
@@ -66,20 +65,3 @@ def test_a_plain_program_imports_no_unused_feature():
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert not UNUSED & set(done.stdout.split())
-
-
-COLLECTIONS = """
-import gc, agentbus
-
-collections = []
-gc.callbacks.append(lambda phase, _: collections.append(phase))
-agentbus.Node
-assert collections.count("start") <= 2, len(collections)
-gc.disable()
-agentbus.run
-assert not gc.isenabled()
-"""
-
-
-def test_imports_pause_the_garbage_collector_and_restore_its_setting():
-    subprocess.run([sys.executable, "-c", COLLECTIONS], check=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import sys
 from importlib import import_module
 
@@ -14,16 +13,10 @@ if TYPE_CHECKING:
 
 def import_lazily(module: str) -> ModuleType:
     """Import a module for a ``__getattr__``, where Python would mistake an `AttributeError` for a missing name."""
-    # An import creates many objects and hardly any garbage, so the collections that it triggers would be wasted.
-    is_collecting = gc.isenabled()
-    gc.disable()
     try:
         return import_module(module)
     except AttributeError as error:
         raise ImportError(f"{module} could not be imported: {error}", name=module) from error
-    finally:
-        if is_collecting:
-            gc.enable()
 
 
 def lazy_exports(package: str, modules: Mapping[str, tuple[str, ...]]) -> Callable[[str], object]:
