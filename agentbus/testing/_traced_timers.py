@@ -41,7 +41,8 @@ _HANDLER_MODULES = frozenset(
 )
 """The waits of these modules are part of the user's handler."""
 _PERIODIC_MODULE = PeriodicTask.__module__
-_TURN_MODULE = "agentbus._turns._waiting"
+_TURN_MODULES = frozenset({"agentbus._turns._waiting", "agentbus.entities._cron._scheduler"})
+"""These modules poll until a turn is due. Their variable ``at_most_s`` holds the rest of that wait."""
 
 
 class JumpRule(Enum):
@@ -116,7 +117,7 @@ class TracedTimer(asyncio.TimerHandle):
         is_fast: Whether the timer's task counts as a fast timer. See `SHORT_WAIT_S`.
         lineage: The numbers of the task that has set the timer, and of the tasks that have started that task.
         owner: The trace of the task that has set the timer, or of the task that awaits that task.
-        turn_wait_s: If the timer is one poll of a waiting turn, the rest of the turn's wait. Otherwise, None.
+        turn_wait_s: If the timer is one poll of a waiting or scheduled turn, the rest of the wait. Otherwise, None.
     """
 
     __slots__ = ("_delay_s", "_origin", "_periodic", "_set_s", "is_fast", "lineage", "owner", "turn_wait_s")
@@ -139,7 +140,7 @@ class TracedTimer(asyncio.TimerHandle):
                     owner = frame.f_locals.get("self")
                     if isinstance(owner, PeriodicTask) and not owner.busy:
                         self._periodic = owner
-                elif module == _TURN_MODULE:
+                elif module in _TURN_MODULES:
                     self.turn_wait_s = frame.f_locals.get("at_most_s")
                 break
             is_wait = is_wait or module != "asyncio.base_events"

@@ -379,3 +379,24 @@ def test_cron_method_is_not_described_as_a_public_method():
         assert (await node.describe("reports")).behaviors == ()
 
     Simulation().run(scenario)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("expression", "period_s", "copies"), [("0 0 * * *", 86400, 1), ("0 * * * *", 3600, 2), ("*/5 * * * *", 300, 1)]
+)
+def test_skip_stops_for_each_run(expression, period_s, copies):
+    async def scenario(sim):
+        _, start_s = await aligned(sim, period_s)
+        runs, starts = [], []
+
+        async def note_start(ctx):
+            starts.append(round(ctx.clock()))
+
+        for number in range(copies):
+            await sim.node(f"host{number}", agents=[reports(runs, expression, note_start)])
+        await sim.skip(3.5 * period_s)
+        due = [start_s + period_s * number for number in (1, 2, 3)]
+        assert (runs, starts) == ([(due_s, 1) for due_s in due], due)
+
+    Simulation(seed=1).run(scenario)

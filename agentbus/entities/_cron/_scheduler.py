@@ -73,7 +73,7 @@ class CronScheduler:
         return backoff_s(min(self._pauses - 1, 16), *PAUSES_S)
 
     async def _advance(self) -> float:
-        """Make at most one change to the record, and return the seconds until the next change may be needed."""
+        """Make at most one change to the record, or wait for the next run. Return the length of the following pause."""
         now_s = await self._broker_time_s()
         self._started_s = min(self._started_s, now_s)
         revision, record = await self._read()
@@ -98,7 +98,8 @@ class CronScheduler:
     async def _claim(self, record: CronRecord, revision: int, until_s: float) -> float:
         if (due_s := record.next_due_s()) > until_s:
             self._pauses = 0
-            return min(max(due_s - until_s, SHORTEST_SLEEP_S), LONGEST_SLEEP_S)
+            await _wait_for_due_time(due_s - until_s)
+            return 0.0
         for earlier_s in sorted({record.due_s, record.running_s}):
             if await self._is_unfinished(earlier_s):
                 self._report_wait(due_s, earlier_s)
@@ -152,3 +153,8 @@ class CronScheduler:
 
     async def _write(self, record: CronRecord, revision: int) -> None:
         await (await self._bus.shared(JournalStore).bucket()).update(self._key, record.encode(), revision)
+
+
+async def _wait_for_due_time(at_most_s: float) -> None:
+    """Sleep for a part of the time until the next run. `Simulation.skip` reads `at_most_s` to find that run."""
+    await asyncio.sleep(min(max(at_most_s, SHORTEST_SLEEP_S), LONGEST_SLEEP_S))
