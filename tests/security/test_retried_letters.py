@@ -55,6 +55,23 @@ def test_simultaneous_retries_of_two_operators_deliver_a_letter_once(options, is
     assert Simulation(seed=1, signed=True).run(scenario) == [b"x"]
 
 
+@pytest.mark.parametrize("signed", [False, True])
+@pytest.mark.parametrize(
+    "later", [{"as_new": True}, {"recorded": True, "force": True}, {}, {"recorded": True}], ids=str
+)
+def test_slower_retry_fails_only_if_it_has_other_options(later, signed):
+    async def scenario(sim):
+        shop, _, (anna, bert), (letter,) = await failed_orders(sim, b"x")
+        first = anna.dead_letters.retry(letter.number, recorded=True)
+        results = await asyncio.gather(first, bert.dead_letters.retry(letter.number, **later), return_exceptions=True)
+        await sim.sleep(3)
+        assert (shop.packed, await anna.dead_letters.ls()) == ([b"x"], [])
+        return results
+
+    errors = [error for error in Simulation(seed=1, signed=signed).run(scenario) if error is not None]
+    assert [type(error) for error in errors] == ([] if later == {"recorded": True} else [Refused])
+
+
 def returning(node, letter):
     """Return the subject and the id with which a letter is sent back."""
     subject = node.subjects.durable(RETURNED, letter.consumer)

@@ -129,6 +129,15 @@ async def test_how_full_a_stream_is_and_single_messages(nats_server: NatsServer,
     assert (await transport.stream_state("log")).messages == 3
 
 
+async def test_one_of_several_simultaneous_deletions_succeeds(nats_server: NatsServer, connect: Connect) -> None:
+    transports = [await connect(nats_server.url) for _ in range(3)]
+    await transports[0].ensure_stream(StreamSpec(name="log", subjects=("log.>",)))
+    for number in range(20):
+        stored = await transports[0].store("log.a", b"", message_id=str(number))
+        deleted = await asyncio.gather(*(each.delete_message("log", stored.sequence) for each in transports))
+        assert sorted(deleted) == [False, False, True]
+
+
 @pytest.mark.parametrize("changed", [{"max_messages": 5}, {"replicas": 2}])
 def test_what_was_said_is_remembered_through_changes(changed: dict[str, int]) -> None:
     there = StreamSpec(

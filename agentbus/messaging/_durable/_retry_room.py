@@ -14,9 +14,9 @@ from ...transports._interface import Inspecting, Transport
 from .._ports._room_gate import ceiling
 
 
-async def write_with_reserve(
-    transport: Transport, stream: str, hops: int, write: Callable[[int], Awaitable[object]]
-) -> None:
+async def write_with_reserve[T](
+    transport: Transport, stream: str, hops: int, write: Callable[[int], Awaitable[T]]
+) -> T:
     """Call `write` with the number of hops that decides how much of `stream` it may fill.
 
     Args:
@@ -24,12 +24,11 @@ async def write_with_reserve(
     """
     if not await _has_room(transport, stream, hops):
         try:
-            await write(0)
-            return
+            return await write(0)
         except StorageFull:  # The handlers may have finished the earlier letters meanwhile.
             if not await _has_room(transport, stream, hops):
                 raise
-    await write(hops + 1)
+    return await write(hops + 1)
 
 
 async def _has_room(transport: Transport, stream: str, hops: int) -> bool:

@@ -29,7 +29,7 @@ from ._protocol_parser import parse_headers
 from ._quorum import Leadership, confirmed, from_leader, holds_lease
 from ._stream_configuration import state_of
 
-_NO_MESSAGE, _NO_SEQUENCE = 10037, 10043
+_NO_MESSAGE, _NO_SEQUENCE, _DELETE_FAILED = 10037, 10043, 10057
 
 
 class StreamMessageApi:
@@ -117,6 +117,9 @@ class StreamMessageApi:
             await self._call(f"STREAM.MSG.DELETE.{stream}", {"seq": sequence}, what, deadline)
         except ApiError as error:
             if error.number in (_NO_MESSAGE, _NO_SEQUENCE):
+                return False
+            # The server reports a message that is already deleted with the same number as a failure of its disk.
+            if error.number == _DELETE_FAILED and await self._get(stream, {"seq": sequence}, timeout_s) is None:
                 return False
             raise
         return True
