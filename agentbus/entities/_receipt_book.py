@@ -188,7 +188,7 @@ class ReceiptBook:
         """Whether `deletions` has more to delete."""
         return bool(self._directory.expired)
 
-    def deletions(self, most: int) -> list[Put | Delete]:
+    def deletions(self, most: int, keep_s: float) -> list[Put | Delete]:
         """Return the writes by which a commit deletes at most `most` expired entries, and notes that."""
         expired = self._directory.expired
         keys: list[str] = []
@@ -198,7 +198,8 @@ class ReceiptBook:
                 keys.append(self._page_key(expired[0].end))
             else:
                 keys.append(self._index_key(expired.pop(0).first))
-        return [*(Delete(key, ttl_s=FORGOTTEN_S) for key in keys), Put(self._key, self._directory.SerializeToString())]
+        ttl_s = min(FORGOTTEN_S, ceil(keep_s * BLOCK_SHARE))  # The markers must not outweigh short-lived receipts.
+        return [*(Delete(key, ttl_s=ttl_s) for key in keys), Put(self._key, self._directory.SerializeToString())]
 
     def committed(self, receipts: Sequence[Receipt]) -> None:
         """Release the memory of receipts, which can be read from their page from here on."""

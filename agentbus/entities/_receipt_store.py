@@ -144,7 +144,7 @@ class ReceiptStore:
     def deletions(self, partition: Partition, most: int) -> list[Put | Delete]:
         """Return the writes by which a commit deletes at most `most` expired entries, or one if `most` is lower."""
         books = self._books.get(partition)
-        return books.events.deletions(max(1, most)) if books and books.events.has_expired_entries else []
+        return books.events.deletions(max(1, most), self._keep_s) if books and books.events.has_expired_entries else []
 
     def changes(self, outcomes: Iterable[Outcome], deletions: Iterable[Put | Delete]) -> list[Put | Delete]:
         """Return the writes for the outcomes of a commit, together with the results of `deletions`."""

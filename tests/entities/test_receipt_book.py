@@ -71,7 +71,7 @@ def test_book_of_events_deletes_exactly_its_expired_entries_through_takeovers(se
         finished_s = now_s - now_s % 700
         written.append((Receipt(rng.randbytes(16), reply=rng.randbytes(rng.randrange(200))), now_s))
         book.expire(finished_s)
-        commit([*book.deletions(3), *book.changes([written[-1][0]], now_s, PageLimits(320.0, 200, 1500))])
+        commit([*book.deletions(3, 320.0), *book.changes([written[-1][0]], now_s, PageLimits(320.0, 200, 1500))])
         if rng.random() < 0.2:
             book = ReceiptBook(0, ReceiptDirectory.FromString(bucket[key]), of_events=True)
             book.load(bucket)
@@ -83,7 +83,7 @@ def test_book_of_events_deletes_exactly_its_expired_entries_through_takeovers(se
                 assert pages == []
     book.expire(inf)
     while book.has_expired_entries:
-        commit(book.deletions(3))
+        commit(book.deletions(3, 320.0))
     assert [name for name, value in bucket.items() if value] == [key]
 
 
