@@ -7,15 +7,15 @@ stays valid unless the journal was removed or rolled back. Each read therefore c
 from __future__ import annotations
 
 import asyncio
+from contextlib import aclosing
 
-from ..errors import CheckpointInvalid
 from ..messaging._bus import Bus
 from ..storage._key_value_bucket import Bucket
 from ..storage._store_access import get_confirmed
 from ..storage._store_interface import Entry as Value
 from ._codec import decode
 from ._journal_store import JournalStore
-from ._journal_values import read_values
+from ._journal_values import confirmed_values
 from ._journal_writer import key_of
 from ._replay_state import ReplayState
 
@@ -53,18 +53,13 @@ class _KnownJournal:
             return self._replay
 
     async def _read_new(self, bucket: Bucket, key: str, what: str) -> None:
-        listed = {value.key: value for value in await read_values(bucket, key, self.count)}
-        while self._replay.ended is None:
-            name = f"{key}.{self.count}"
-            if (value := listed.pop(name, None) or await get_confirmed(bucket, name)) is None:
-                if listed:
-                    raise CheckpointInvalid(f"{what}: its journal is incomplete. Check the storage for damage.")
-                return
-            for entry in decode(value.value, what):
-                self._replay.read(entry)
-            self._last = value
-            self.count += 1
-            self.size += len(value.value) + VALUE_BYTES
+        async with aclosing(confirmed_values(bucket, key, what, self.count)) as values:
+            while self._replay.ended is None and (value := await anext(values, None)):
+                for entry in decode(value.value, what):
+                    self._replay.read(entry)
+                self._last = value
+                self.count += 1
+                self.size += len(value.value) + VALUE_BYTES
 
 
 class JournalCache:

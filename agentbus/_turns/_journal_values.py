@@ -7,10 +7,11 @@ would delay all other storage operations. The values are numbered, so they can b
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 
+from ..errors import CheckpointInvalid
 from ..storage._key_value_bucket import Bucket
-from ..storage._store_access import stream_of
+from ..storage._store_access import get_confirmed, stream_of
 from ..storage._store_interface import Delete, Store
 from ..storage._store_interface import Entry as Value
 
@@ -41,6 +42,20 @@ async def read_values(store: Store, key: str, start: int = 0) -> Sequence[Value]
                 values += await asyncio.gather(*(store.get(f"{key}.{number}") for number in numbers))
             return [value for value in (*values, last.entry) if value is not None]
     return [value for value in await store.entries(f"{key}.*") if number_of(value) >= start]
+
+
+async def confirmed_values(store: Store, key: str, what: str, start: int = 0) -> AsyncGenerator[Value]:
+    """Yield a journal's values from the number `start` on, until a confirmed read proves that there are no more.
+
+    Stop at the turn's end to save that read. Raises `CheckpointInvalid` if a value in between is missing.
+    """
+    listed = {value.key: value for value in await read_values(store, key, start)}
+    number = start
+    while value := listed.pop(f"{key}.{number}", None) or await get_confirmed(store, f"{key}.{number}"):
+        yield value
+        number += 1
+    if listed:
+        raise CheckpointInvalid(f"{what}: its journal is incomplete. Check the storage for damage.")
 
 
 async def delete_values(

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from hashlib import sha256
 
 from .._concurrency._retry import retry
@@ -34,7 +34,7 @@ from ..storage._store_interface import Put, Store
 from ..storage.turns._model import TurnLost, cancelled, missing, too_late_to_cancel, withdrawn
 from ._codec import HEAD, TurnRecord, decode, decode_owner, encode, encode_owner
 from ._journal_feed import JournalFeeds, UpdateSender
-from ._journal_values import FORGOTTEN_S, delete_values, read_values
+from ._journal_values import FORGOTTEN_S, confirmed_values, delete_values, read_values
 from ._machine import Entry, PartEntry, TurnClaimed, TurnEnded, concerns_readers
 from ._reopening import hook_progress
 from ._replay_state import ReplayState
@@ -163,6 +163,34 @@ class TurnJournal:
             else:
                 self._confirmed_at = asyncio.get_running_loop().time()
                 return course
+        return None
+
+    async def read_ahead(self) -> bool:
+        """Read the journal for `take`, and return whether the turn has started and has not ended.
+
+        If another process writes meanwhile, the claim conflicts with that value, and `take` reads the journal again.
+        """
+        with suppress(AgentBusError):  # `take` reports the error.
+            course = await self.read()
+            if course.event and course.ended is None:
+                self._read_ahead = course
+        return self._read_ahead is not None
+
+    async def read(self) -> ReplayState:
+        """Read the whole journal. Unless the turn has ended, a confirmed read proves that no value is left out."""
+        self._read_ahead = None
+        course, self._next, self._size = ReplayState(), 0, 0
+        async with aclosing(confirmed_values(self._store, self._key, self._what)) as values:
+            while course.ended is None and (value := await anext(values, None)):
+                for entry in decode(value.value, self._what):
+                    course.read(entry)
+                    if isinstance(entry, TurnClaimed) and entry.reader_inbox:
+                        self._updates.inboxes = entry.reader_inbox, entry.caller_inbox
+                if not self._next:
+                    self._updates.inboxes = (TurnRecord.FromString(value.value).reader_inbox,)
+                self._next += 1
+                self._size += len(value.value)
+        return course
         return None
 
     async def read_ahead(self) -> bool:
