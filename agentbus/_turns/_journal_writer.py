@@ -21,7 +21,6 @@ from .._concurrency._retry import retry
 from .._concurrency._tasks import wait_for_event
 from ..errors import (
     AgentBusError,
-    CheckpointInvalid,
     Conflict,
     NotConnected,
     PayloadTooLarge,
@@ -190,39 +189,6 @@ class TurnJournal:
                     self._updates.inboxes = (TurnRecord.FromString(value.value).reader_inbox,)
                 self._next += 1
                 self._size += len(value.value)
-        return course
-        return None
-
-    async def read_ahead(self) -> bool:
-        """Read the journal for `take`, and return whether the turn has started and has not ended.
-
-        If another process writes meanwhile, the claim conflicts with that value, and `take` reads the journal again.
-        """
-        with suppress(AgentBusError):  # `take` reports the error.
-            course = await self.read()
-            if course.event and course.ended is None:
-                self._read_ahead = course
-        return self._read_ahead is not None
-
-    async def read(self) -> ReplayState:
-        """Read the whole journal. Unless the turn has ended, a confirmed read proves that no value is left out."""
-        self._read_ahead = None
-        course, self._next, self._size = ReplayState(), 0, 0
-        listed = {value.key: value.value for value in await read_values(self._store, self._key)}
-        while course.ended is None:
-            key = f"{self._key}.{self._next}"
-            if (value := listed.pop(key, None) or (await read_confirmed(self._store, key))[1]) is None:
-                if listed:
-                    raise CheckpointInvalid(f"{self._what}: its journal is incomplete. Check the storage for damage.")
-                break
-            for entry in decode(value, self._what):
-                course.read(entry)
-                if isinstance(entry, TurnClaimed) and entry.reader_inbox:
-                    self._updates.inboxes = entry.reader_inbox, entry.caller_inbox
-            if not self._next:
-                self._updates.inboxes = (TurnRecord.FromString(value).reader_inbox,)
-            self._next += 1
-            self._size += len(value)
         return course
 
     async def entries_if_ended(self) -> list[Entry]:
