@@ -1,4 +1,4 @@
-"""Configures a slow library when the program imports it, so that other programs need not import it."""
+"""Configures a slow library when the program imports it, so that agentbus need not import it first."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Describes the place in the application from which `Context.sleep` is called.
+"""Identifies the call site of `Context.sleep` in the application.
 
 A duration cannot identify a sleep. If a sleep of 70 s is due and the replay asks for 100 s, that call may be the next
-sleep, or the same sleep with a random duration, or a sleep until the next full hour. Only its place tells them apart.
+sleep, the same sleep with a random duration, or a sleep until the next full hour. Only the call site tells them apart.
 
-A place is the chain of calls within a task. Each call is labelled by the text of its line, without numbers and
+A call site is the call stack within a task. Each call is labelled by the text of its line, without numbers and
 comments, so that the label survives changes to the rest of the file.
 """
 
@@ -24,7 +24,7 @@ _IGNORED = re.compile(r"#.*|\b\d[\d_.]*|\s")
 
 
 class CallSite:
-    """The place of a call that `frame` is making."""
+    """The call site that `frame` is executing."""
 
     def __init__(self, frame: FrameType | None) -> None:
         self._calls: list[tuple[CodeType, int]] = []  # from the outermost function to the innermost one
@@ -43,7 +43,7 @@ class CallSite:
         return [task, *(_labels(code).get(line, 0) for code, line in self._calls)]
 
     def is_elsewhere(self, own: Sequence[int], recorded: Sequence[int]) -> bool:
-        """Return whether a recorded place is in another task, or on another line that this release still has."""
+        """Return whether a recorded call site is in another task, or on another line that this release still has."""
         if own[0] != recorded[0]:
             return True
         for (code, _), own_label, label in zip(self._calls, own[1:], recorded[1:], strict=False):
@@ -54,7 +54,7 @@ class CallSite:
 
 @lru_cache(maxsize=1024)
 def _labels(code: CodeType) -> dict[int, int]:
-    """Return the label of each line of a function. Equal lines get new labels if one of them is added or removed."""
+    """Return the label of each line of a function. Identical lines get new labels if one is added or removed."""
     by_text: defaultdict[str, list[int]] = defaultdict(list)
     for line in sorted({line for _, _, line in code.co_lines() if line}):
         by_text[_IGNORED.sub("", linecache.getline(code.co_filename, line))].append(line)

@@ -1,4 +1,4 @@
-"""Remembers long journals, so that the check of each signal reads only the values that are new.
+"""Caches long journals, so that checking a signal reads only the new values.
 
 A turn with a thousand signals would otherwise be read a thousand times. Values are only ever appended, so what was read
 stays valid unless the journal was removed or rolled back. Each read therefore confirms the last known value first.
@@ -31,7 +31,7 @@ class _KnownJournal:
 
     Attributes:
         count: The number of these values.
-        size: Their approximate memory.
+        size: Their approximate size in memory.
     """
 
     def __init__(self) -> None:

@@ -30,7 +30,7 @@ def number_of(value: Value) -> int:
 
 
 async def read_values(store: Store, key: str, start: int = 0) -> Sequence[Value]:
-    """Return a journal's values from the number `start` on, in their order. Stale reads may leave out any of them."""
+    """Return a journal's values in order, starting at number `start`. Stale reads may leave out any of them."""
     if isinstance(store, Bucket):
         last = await stream_of(store).newest(f"{key}.*")
         if last is None or last.entry.deleted or (count := number_of(last.entry)) < start:
@@ -45,7 +45,7 @@ async def read_values(store: Store, key: str, start: int = 0) -> Sequence[Value]
 
 
 async def confirmed_values(store: Store, key: str, what: str, start: int = 0) -> AsyncGenerator[Value]:
-    """Yield a journal's values from the number `start` on, until a confirmed read proves that there are no more.
+    """Yield a journal's values, starting at number `start`, until a confirmed read proves that there are no more.
 
     Stop at the turn's end to save that read. Raises `CheckpointInvalid` if a value in between is missing.
     """

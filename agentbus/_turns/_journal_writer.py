@@ -271,7 +271,7 @@ class TurnJournal:
             raise self._failed
 
     async def result_stored(self) -> None:
-        """Wait until an unstored result is stored. Unlike `stored`, this succeeds if the turn ends meanwhile."""
+        """Wait until a queued result is stored. Unlike `stored`, this succeeds if the turn ends meanwhile."""
         if self.has_unstored_result:
             await self._idle.wait()
         if self.has_unstored_result and self._failed is not None:

@@ -1,9 +1,9 @@
 """Keeps an accepted turn from being mistaken for a turn whose journal was removed after its end.
 
 A turn's event without a journal is skipped, because the log keeps finished events, and delivers them to a new consumer.
-An unfinished turn can lack its journal in two ways. A backup of agentbus 0.5.0 has older journals than events. And
-`JournalSweeper` removes a journal that nobody has claimed once the log has no event of its age, which can be a dead
-letter by then.
+An unfinished turn can lack its journal in two ways. In a backup of agentbus 0.5.0, the journals are older than the
+events. Also, `JournalSweeper` removes an unclaimed journal once the log has no event that old, although the turn's
+event may have become a dead letter.
 """
 
 from __future__ import annotations

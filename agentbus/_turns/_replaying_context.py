@@ -333,7 +333,7 @@ class TurnContext(JournaledContext):
         return f"{super().message_id} {step.name} {step.number}"
 
     def sleep(self, seconds: float) -> Coroutine[Any, Any, None]:  # pyright: ignore[reportIncompatibleMethodOverride]
-        """See `Context.sleep`. The place of the call is read at once, because another task may await the sleep."""
+        """See `Context.sleep`. The call site is captured at once, because another task may await the sleep."""
         return self._sleep(sleep_duration_s(seconds), CallSite(sys._getframe(1)))  # pyright: ignore[reportPrivateUsage]
 
     async def _sleep(self, seconds: float, site: CallSite) -> None:

@@ -1,14 +1,14 @@
 """Implements `Context.sleep` in a durable turn.
 
-The journal has two steps for each sleep. The first holds the duration, the due time and the place of the call (see
+The journal has two steps for each sleep. The first holds the duration, the due time and the call site (see
 `_call_sites`). The second marks the end, so that a race between a sleep and a step has the same winner in each replay.
 A sleep undoes nothing, so it does not count as a step that follows an error (see `_reopening`).
 
 A replay may skip a sleep whose time has passed, and a release may add or remove one. A call must then not get the due
-time of another sleep, so it ignores the records from other places, and the records before a step that it follows. Of
-the rest, it gets the next one with its duration or its due time, or else the next one from its own place, because the
-duration may be random. If a release has rewritten the place of an unequal sleep, nobody knows whether the call is that
-sleep. The call then starts a new sleep, which can end late, but not early.
+time of another sleep, so it ignores records from other call sites, and records that precede an already replayed step.
+It matches the next remaining record with the same duration or due time, or else the next record from its own call site,
+because the duration may be random. If a release has rewritten the call site, and the times differ too, no match is
+certain. The call then starts a new sleep, which can end late, but not early.
 
 The records are numbered again after each failed step. If that step succeeds in a retry of the turn, the handler takes
 another path, whose sleeps must not be mistaken for the finished pauses of a retry loop.
@@ -102,7 +102,7 @@ class TurnSleeps:
     def _unused(
         self, name: str, key: _Key, site: CallSite, place: list[int], *, is_direct: bool
     ) -> Iterator[_RecordedSleep]:
-        """Yield the records that a call may get, in the order in which their sleeps have started."""
+        """Yield the records that a call may match, in the order in which their sleeps started."""
         scope = self._steps.scope
         matcher = self._steps.lookup.matcher(scope)
         if (matcher, name, is_direct) not in self._recorded:

@@ -87,7 +87,7 @@ class TurnFacts:
                 self.journal.add(entry)
 
     def after_result[T](self, send: Callable[[], Coroutine[Any, Any, T]]) -> Coroutine[Any, Any, T]:
-        """Send a message that is no step, once the last step's result is stored. Raises the errors of the journal."""
+        """Send a message that is not a step, once the last step's result is stored. Raises journal errors."""
         return self._send_later(send) if self.journal.has_unstored_result or self._held_events else send()
 
     async def _send_later[T](self, send: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -156,5 +156,5 @@ class JournaledContext(ParkableContext):
         await self.facts.after_result(partial(super().accuse, agent, kind, evidence))
 
     def _request_with_id(self, *arguments: Any) -> Coroutine[Any, Any, Any]:  # pyright: ignore[reportIncompatibleMethodOverride]
-        """The requests of agentbus itself, such as a cancellation, are no steps."""
+        """The requests of agentbus itself, such as a cancellation, are not steps."""
         return self.facts.after_result(partial(super()._request_with_id, *arguments))

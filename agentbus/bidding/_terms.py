@@ -1,4 +1,4 @@
-"""The terms of a job and the keys of its bidders. Every node imports them, but most need no `_contract_net`."""
+"""The terms of a job and the keys of its bidders. Every node needs them, but few need `_contract_net`."""
 
 from __future__ import annotations
 

@@ -176,7 +176,7 @@ class Receipt:
         declaration: How the reply's writer has declared its type. The receipts of a page share one copy.
         final_for: The only sender that gets `reply` without the middleware's changes, because `reply` has them already.
             It is empty if `reply` is the handler's own, and None if every sender gets `reply` unchanged.
-        of_request: Whether a new receipt belongs into the book of requests. This is not stored.
+        of_request: Whether a new receipt belongs in the book of requests. This is not stored.
         size: An upper bound of the serialized size, without the declaration itself.
     """
 

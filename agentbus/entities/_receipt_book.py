@@ -9,10 +9,10 @@ need no read, and a receipt must not need a write of its own. A day can bring mi
   reads the pages of only the last block.
 * The entries of a block expire at one time. The *directory* lists the blocks and their sizes.
 
-A partition has two books. The broker deletes the receipts of requests by its clock, because a request does not wait.
-The second copy of an event can wait in the log for any time, so the holder deletes the receipts of events only when the
-partition has handled the log up to their expiry. In a shared book, an event that waits for room in the bucket would
-keep the replies that fill the bucket.
+A partition has two books. The receipts of requests expire by the broker's clock, because a request does not wait. A
+duplicate event can wait in the log indefinitely, so the holder deletes an event's receipt only when the partition has
+handled all events stored before its expiry. With a single book, an event that waits for room in a full bucket would
+prevent the expiry of the replies that fill that bucket.
 """
 
 from __future__ import annotations
@@ -189,7 +189,7 @@ class ReceiptBook:
         return bool(self._directory.expired)
 
     def deletions(self, most: int, keep_s: float) -> list[Put | Delete]:
-        """Return the writes by which a commit deletes at most `most` expired entries, and notes that."""
+        """Return the writes that delete up to `most` expired entries and record their deletion."""
         expired = self._directory.expired
         keys: list[str] = []
         while expired and len(keys) < most:

@@ -26,7 +26,7 @@ DELETION_S = 0.25
 
 
 class _Books(NamedTuple):
-    """The books of a partition. Format 7 and earlier have stored the receipts of events in the book of requests."""
+    """The books of a partition. Format 7 and earlier stored the receipts of events in the book of requests."""
 
     events: ReceiptBook
     requests: ReceiptBook
@@ -125,7 +125,7 @@ class ReceiptStore:
                 book.committed(receipts)
 
     async def keep_expiring(self, held: Mapping[int, Partition], request_commit: Callable[[], None]) -> None:
-        """Have the commits delete the receipts of events when the partitions have passed their expiry."""
+        """Request commits that delete the receipts of events, once a partition has handled the log to their expiry."""
         is_deleting = False
         while True:
             await asyncio.sleep(DELETION_S if is_deleting else min(CHECK_S, max(1.0, self._keep_s * BLOCK_SHARE)))
@@ -142,7 +142,7 @@ class ReceiptStore:
         books.events.expire(min(partition.finished_until_s(), self._store.clock.now()))
 
     def deletions(self, partition: Partition, most: int) -> list[Put | Delete]:
-        """Return the writes by which a commit deletes at most `most` expired entries, or one if `most` is lower."""
+        """Return the writes that delete up to ``max(1, most)`` expired entries."""
         books = self._books.get(partition)
         return books.events.deletions(max(1, most), self._keep_s) if books and books.events.has_expired_entries else []
 

@@ -282,7 +282,7 @@ class EntityStore:
         return StorageFull(
             f"the bucket {self.bucket_name!r} is full, so no state can grow, no receipt can be stored, and "
             "the events that need room wait in the log. Delete keys, or enlarge the bucket with "
-            f"`{self.enlarge_command()}`. A lower keep_receipts_s makes later receipts expire sooner."
+            f"`{self.enlarge_command()}`. A lower keep_receipts_s affects only new receipts."
         )
 
     async def markers(self, partitions: Sequence[int]) -> Sequence[StoredMessage | None]:

@@ -11,7 +11,7 @@ codes.
 Both formats use the same keys, in the order of `KEYS`. This includes records of Python's `logging`, such as the
 warnings of asyncio.
 
-Importing structlog would take an eighth of a small program's start, because structlog loads rich. JSON lines need only
+Importing structlog would take an eighth of a small program's startup time, because it loads rich. JSON lines need only
 the processors of this module, so structlog is configured with those processors when the program imports it. Until then,
 the loggers of agentbus run the processors themselves.
 """

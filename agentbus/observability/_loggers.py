@@ -46,10 +46,10 @@ _standard_logger = cache(logging.getLogger)
 
 
 class StandIn:
-    """What `_log_setup.configure` has set up, in a program that has not imported structlog. Only it sets these fields.
+    """Replaces structlog until the program imports it. Only `_log_setup.configure` sets these fields.
 
     Attributes:
-        write: Receives the logger's name, the level's name and the event. It is None otherwise.
+        write: Receives the logger's name, the level's name and the event. It is None while the stand-in is unused.
         threshold: The minimum level.
     """
 

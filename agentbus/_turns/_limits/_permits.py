@@ -136,12 +136,12 @@ class Permit:
         return self._limit_digest if self._holder.terms.has_slots and self._state is TicketState.RUNNING else 0
 
     def check_wait_for_turn(self, *, may_park: bool) -> None:
-        """See `EnclosingPermit`. Unlike a request, the turn cannot know of this slot, and the wait has no deadline."""
+        """See `EnclosingPermit`. Unlike a request, a turn is not linked to this slot, and the wait has no deadline."""
         frees_slot = may_park and self._is_handler and self._waits is not None
         if self.held_limit and not frees_slot:
             raise ConfigurationError(
-                f"work that holds a slot of {self._label} waits for a submitted turn, which may need that slot, so "
-                "each could wait for the other. Await the turn outside the limited work, or start it with ctx.request."
+                f"work that holds a slot of {self._label} waits for a submitted turn, which may need that slot. "
+                "This can deadlock. Await the turn outside the limited work, or start it with ctx.request."
             )
 
     def keep_until(self, ended: asyncio.Future[Any]) -> None:

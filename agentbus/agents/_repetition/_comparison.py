@@ -24,7 +24,7 @@ TOLERANCE_S = 1.0
 """A time may have been rounded to whole seconds."""
 WHOLE_BYTES = 64 << 10
 _EARLIEST_S = 1e8
-"""Smaller numbers are no times, which spares most values of a large message their check."""
+"""Smaller numbers are not timestamps, so most values of a large message need no further check."""
 _TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
 
 
@@ -68,7 +68,7 @@ def _holds_time(message: Message, period: Period) -> bool:
 
 
 def _collect_numbers(descriptor: Any, messages: Iterable[Message], numbers: list[float]) -> None:
-    """Add the numbers and times in messages of one type. A field's type decides for all of its elements at once."""
+    """Collect the numbers and times in messages of one type. A field's type is checked once, not for each element."""
     if descriptor.full_name == TIMESTAMP:
         numbers += map(_seconds, messages)
         return
@@ -86,7 +86,7 @@ def _collect_numbers(descriptor: Any, messages: Iterable[Message], numbers: list
 
 @lru_cache(maxsize=4096)
 def _layout(field: Any) -> tuple[Any, bool, bool]:
-    """Return what a field holds, and whether in a map or a list. That is a descriptor, `float`, or None for text."""
+    """Return the element type (a descriptor, `float`, or None for text), and flags for a map and a repeated field."""
     entry = map_fields(field)
     element = entry[1] if entry else field
     is_text = element.cpp_type == element.CPPTYPE_STRING

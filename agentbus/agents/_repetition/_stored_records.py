@@ -3,7 +3,7 @@
 An attempt that may be a repetition reads the record before it starts. Each other attempt starts with an empty record.
 If that was wrong, or if two attempts run at once, the compare-and-set of a write fails before the call is made.
 
-With identities, a chosen id belongs to the publisher's name, so a receiver cannot recognize the event of a successor
+With identities, a chosen id is scoped to the publisher's name, so a receiver cannot recognize the event of a successor
 with another name. The record therefore stores the position of such an event at once. If the position is missing, only
 the broker can recognize the repetition, and the work stops once the duplicate window has passed.
 """
@@ -49,7 +49,7 @@ TRIES = 16
 NOTICED_BYTES = 4 << 10
 """A larger event might not fit into one message of the log."""
 WINDOW_SHARE = 0.9
-"""The rest of the duplicate window is left for the write, and for the difference between two clocks."""
+"""The share of the duplicate window that a retry may use. The rest allows for the write and for clock skew."""
 
 
 class StoredRecords:
@@ -162,7 +162,7 @@ class StoredRecords:
             raise self.stop_error
 
     def _unconfirmed_events(self, work: WorkRecords) -> list[tuple[RecordedCall, float]]:
-        """Return the events that another name may have published with `id=`, each with its `expires_s`."""
+        """Return the events that another agent may have published with `id=`, each with its `expires_s`."""
         if not self.predecessors - {self._port.source}:
             return []
         window_s = WINDOW_SHARE * self._bus.shared(RecordStream).streams.limits.duplicate_window_s

@@ -3,8 +3,8 @@
 With identities, give --realm-dir or an operator's identity. The file is not encrypted, and only its owner may read it.
 It does not contain the realm's folder, content stores or other files of the nodes.
 
-The command lists each stream on standard error, and replaces the file only when the backup is complete. It saves the
-events, dead letters, entities, checkpoints, turns, buckets and records of calls as they were at one moment.
+The command lists each stream on standard error, and replaces the file only when the backup is complete. The backup is a
+point-in-time snapshot of the events, dead letters, entities, checkpoints, turns, buckets and records of calls.
 
 If a server's store is damaged, the check for damage fails, or the streams change too fast to be saved at one moment,
 the command writes FILE.incomplete instead of FILE, and exits with status 1.

@@ -156,5 +156,5 @@ class CronScheduler:
 
 
 async def _wait_for_due_time(at_most_s: float) -> None:
-    """Sleep for a part of the time until the next run. `Simulation.skip` reads `at_most_s` to find that run."""
+    """Sleep for part of the time until the next run. `Simulation.skip` reads `at_most_s` to find that run."""
     await asyncio.sleep(min(max(at_most_s, SHORTEST_SLEEP_S), LONGEST_SLEEP_S))

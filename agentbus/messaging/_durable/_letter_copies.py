@@ -47,7 +47,7 @@ class LetterIndex:
             self._numbers.setdefault(identity_of(letter), []).append(letter.number)
 
     def has_missed(self, letter: DeadLetter) -> bool:
-        """Return whether a letter's number was passed without it. A restored stream uses its numbers again."""
+        """Return whether the index covers a letter's number but lacks the letter. A restored stream reuses numbers."""
         return letter.number <= self.last and letter.number not in self._numbers.get(identity_of(letter), ())
 
     def others(self, letter: DeadLetter) -> list[int]:
@@ -60,7 +60,7 @@ class LetterIndex:
 
 
 class SharedLetterIndex:
-    """A node's `LetterIndex`, which must outlast each object of `Node.dead_letters`. Get it with `Bus.shared`."""
+    """A node's `LetterIndex`, shared by all objects that `Node.dead_letters` returns. Get it with `Bus.shared`."""
 
     def __init__(self, bus: Bus) -> None:
         self._now = bus.loop.time
@@ -68,7 +68,7 @@ class SharedLetterIndex:
         self._created_s = self._now()
 
     def index_for(self, letter: DeadLetter) -> LetterIndex:
-        """Return an index that has a stored letter, or that has not reached it."""
+        """Return an index that either contains this stored letter, or has not read that far yet."""
         if self._index.has_missed(letter) or self._now() > self._created_s + INDEX_S:
             self._index = LetterIndex()
             self._created_s = self._now()

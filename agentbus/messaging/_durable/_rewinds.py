@@ -22,7 +22,7 @@ CLOCK_TOLERANCE_S = 2.0
 MAX_SCANNED = 4096
 """The number of messages that are searched for such a step."""
 STRIDE = 0.02
-"""A search of the whole log compares messages that are apart by this share of their distance from the witness."""
+"""The step size of a search through the whole log, as a fraction of the distance from the witness."""
 
 
 class LogHistory:

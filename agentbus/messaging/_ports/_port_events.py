@@ -31,7 +31,7 @@ class EventPort(PortBase):
     def post(self, message: Message, topic: str, hops: int, cause: AnyCause, has_waited: bool = False) -> bool | None:
         """Publish an event. Return whether the caller must await `check_live_event` and the transport's `writable`.
 
-        While the bus has `held_types`, only return None, unless the caller `has_waited` for them.
+        While the bus has `held_types`, publish nothing and return None, unless `has_waited` is set.
 
         Raises:
             Unauthorized: The node's identity does not allow the event.

@@ -42,7 +42,7 @@ LONG_S = 3.0
 QUEUED_PER_S = 2000
 """The highest rate of heartbeats for queued requests whose deadlines do not depend on them."""
 CONFIRM_S = 3.0
-"""Seconds within which a caller must confirm that it still waits."""
+"""Seconds within which a caller must confirm that it is still waiting."""
 AT_ONCE = 8192
 """The maximum number of requests in one heartbeat."""
 
@@ -257,7 +257,7 @@ class PendingRequests:
         return next((each for worker in self._workers for each in worker.running() if each.is_at(key)), None)
 
     async def is_awaited(self, port: ControlPort, inbound: Inbound) -> bool:
-        """Ask the caller of a single request whether it still waits. Only a confirmation in time counts."""
+        """Ask the caller of a single request whether it is still waiting. A late confirmation does not count."""
         if not _takes_signs(inbound):  # Such a caller cannot be asked.
             return True
         key = key_of(port, inbound, 0)

@@ -91,8 +91,8 @@ class _HandlerCheck:
         if isinstance(found, int):
             return None
         return upward.Refusal(
-            f'{found.cause}, and its `start_from="{choice}"` may be left from the previous release',
-            "Remove the option, or name the replaced durable name in it. If the option is meant for this change too, "
+            f'{found.cause}, and its `start_from="{choice}"` may be left over from the previous release',
+            "Remove the option, or set it to the replaced durable name. If the option is meant for this change too, "
             "first deploy the previous release without it.",
         )
 

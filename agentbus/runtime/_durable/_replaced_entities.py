@@ -63,7 +63,7 @@ async def refusal_after_entity(
 def _has_chosen(
     handler: DurableHandler, record: AgentHandlers | None, start: DetailedPosition | int, reached: int
 ) -> bool:
-    """Return whether `start_from` applies to an entity that has reached a position, and is not left from before."""
+    """Return whether `start_from` applies to an entity that has reached a position, rather than being a leftover."""
     if isinstance(start, int):
         return handler.spec.start_from in (OLDEST, NEW)
     accepted = -1 if record is None else record.entity_positions.get(handler.consumer, -1)
@@ -74,7 +74,7 @@ def _has_chosen(
 async def refusal_after_agent(
     host: AgentView, streams: DurableStreams, patterns: Sequence[str], reached: int
 ) -> upward.Refusal | None:
-    """Return why an entity must not return to the events that match `patterns` after a sequence number."""
+    """Return why an entity must not resume the events that match `patterns` after a sequence number."""
     bus = host.port.bus
     record = await read_record(bus, streams, f"handlers.{host.name}", AgentHandlers)
     for consumer in sorted(record.entity_positions if record else ()):
@@ -86,7 +86,7 @@ async def refusal_after_agent(
             return upward.Refusal(f"an agent still reads its events as {durable!r}", "Stop all its copies first.")
         if await has_events(bus.transport, streams.log, shared, reached, position.reached):
             return upward.Refusal(
-                f"the durable name {durable!r} has replaced it, and has handled events that it would repeat",
+                f"an agent with the durable name {durable!r} has handled events that this release would repeat",
                 "Keep that agent. To add those events to the stored state by handling them again, run "
                 f"`{bus.subjects.command(f'durable rm {durable}')}`.",
             )

@@ -1,6 +1,6 @@
 """Find the events that durable handlers may have skipped while a server ran with a damaged log.
 
-A consumer passes over a message that its server cannot read, and the gap looks like the gaps that filters leave. The
+A consumer skips a message that its server cannot read, and the gap looks like the gaps that filters leave. The
 repair removes the only evidence, so this search comes first. An event is affected if the damaged store lacks it, the
 other servers have it, and a consumer of its subject has passed it since the store was last found intact.
 

@@ -1,6 +1,6 @@
 """Saves the changes of buckets after their snapshots, up to one moment. `_cut` chooses that moment.
 
-A consumer's acknowledgements cannot be followed, so its position is read shortly before that moment. A few finished
+A consumer's acknowledgements cannot be watched, so its position is read shortly before that moment. A few finished
 events are then delivered again after a restore, and need their records of calls. The backup therefore leaves out the
 messages that remove such records. If it has missed a record, which may have been removed, it reads the positions again.
 """

@@ -72,8 +72,8 @@ class StreamEnd(NamedTuple):
 
     Attributes:
         sequence: All messages up to this sequence number stay.
-        in_outbox: The end of the outbox, if the stream copies one. Of the later messages, only the copies from beyond
-            this end are then deleted, because the other places are not rolled back.
+        in_outbox: The end of the outbox, if the stream copies one. A restore then deletes only the later messages
+            copied from beyond this end, because the stream's other sources are not rolled back.
     """
 
     sequence: int

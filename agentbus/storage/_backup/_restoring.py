@@ -304,7 +304,7 @@ async def _stage(
 
 
 async def _truncate(transport: NatsTransport, name: str, cut: StreamEnd, last: int, outbox: str) -> None:
-    """Delete the messages that were stored after the moment of the backup. Their sequence numbers stay used."""
+    """Delete the messages that were stored after the moment of the backup. Their numbers are not reused."""
 
     async def delete(sequence: int) -> None:
         try:

@@ -1,11 +1,11 @@
 """Copies the streams of a running realm into a backup file.
 
-**One moment.** A restored realm must equal one that has crashed, but the snapshots of different streams are not
-simultaneous. The backup therefore moves them to a common moment (see `_cut`), from two sides:
+**One moment.** A restored realm must look as if it had crashed, but the snapshots of different streams are not
+simultaneous. The backup therefore rolls them forward or back to a common moment (see `_cut`):
 
-* The buckets and the records of calls lose their old values, so their snapshots come first. The backup then saves their
-  changes up to that moment. This also adds the keys that were overwritten before a snapshot had read them, of which the
-  snapshot has neither value.
+* Buckets and records of calls overwrite their old values, so their snapshots come first. The backup then saves their
+  changes up to that moment. This also recovers keys that a snapshot missed entirely, because they were overwritten
+  before it read them.
 * The log and the dead letters only grow, so their snapshots come afterwards, and a restore deletes their newest
   messages. Replayed events would lose their storage times, by which readers recognize them.
 
@@ -52,7 +52,7 @@ ORDER = (
 ATTEMPTS, PATIENCE_S, PAUSE_S = 5, 180.0, 0.5
 """A failed copy is repeated at least this often and for this long."""
 NO_COMMON_MOMENT = (
-    "the backup may have effects without their causes, because the streams changed too fast to be saved at one moment. "
+    "the backup may be inconsistent, because the streams changed too fast to be saved at one moment. "
     "Take another backup on a computer near the servers, or when the load is lower."
 )
 LETTERS_REMOVED = (

@@ -84,8 +84,8 @@ class PermissionErrorTracker:
         error_text = f"this identity may not send to {subject!r}: its role does not allow it."
         if not subject.startswith("$SRV."):
             error_text += (
-                " To use a bucket, a sharded job or an escrow ledger, declare it with agentbus realm change and "
-                "--bucket NAME=KEYS, --job or --escrow. For a job, also pass --job to agentbus identity enroll."
+                " To use a bucket, a sharded job or an escrow ledger, declare it by passing --bucket NAME=KEYS, --job "
+                "or --escrow to agentbus realm change. For a job, also pass --job to agentbus identity enroll."
             )
         headers = Denial(
             {

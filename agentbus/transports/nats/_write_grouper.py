@@ -10,7 +10,7 @@ measured that this is faster. Callers do not notice, because a group replaces on
   is not answered in time. Message ids prevent a write from being stored twice.
 * If the connection is lost, each attempt ends as it would have alone, and its writer retries it.
 
-The server spends the first half of a batch's time on opening it, which needs only the first message. While further
+Opening a batch takes half of the server's time for that batch, and needs only the first message. While further
 writes are expected, the first write therefore opens the batch at once, and the group takes all writes that arrive until
 the server reports that it is open. The writers thus compute while the disk works, and no timer has to guess their pace.
 
@@ -182,7 +182,7 @@ class WriteGrouper:
         self._send_held()
 
     def _cancel(self, group: WriteGroup) -> None:
-        """Without its last message, a batch would occupy one of the stream's places for 10 s."""
+        """Abort a batch. Left open, it would count against the stream's limit of open batches for 10 s."""
         with suppress(AgentBusError):
             self._wire.send(*group.cancellation())
 
