@@ -54,11 +54,16 @@ NO_JOURNAL = "The journal was removed, so only the steps are shown, with the tim
 
 @dataclass(frozen=True, slots=True)
 class _StoredTurn:
-    """What is left of one turn. Each journal entry comes with its storage time."""
+    """What is left of one turn. Each journal entry comes with its storage time.
+
+    Attributes:
+        has_lost_event: Whether the log has dropped a submitted request, so that `requested_s` is when a host read it.
+    """
 
     asked: TurnAsked | None
     requested_s: float
     entries: Sequence[tuple[Entry, float]]
+    has_lost_event: bool = False
 
 
 async def read_turn_timeline(speaker: Speaker, address: TurnAddress, request_type: str, *, results: bool) -> Timeline:
@@ -107,7 +112,7 @@ class TimelineReader:
         listed = None if turn.failed is None else await read_data(self._bucket, turn.failed)
         stored = await self._stored(turn.id, turn.method, None if listed is None else listed.asked)
         if stored is None and turn.address is not None:
-            stored = _StoredTurn(await self._find_submitted(turn.id, turn.address.topic), turn.changed_s, ())
+            stored = await self._find_submitted(turn.id, turn.address.topic) or _StoredTurn(None, turn.changed_s, ())
         if stored is not None:
             asked = stored.asked
             chain = await self._with_earlier_turns(stored, turn.method) if earlier_turns else [stored]
@@ -144,7 +149,9 @@ class TimelineReader:
         entries: list[TimelineEntry] = []
         for each in chain:
             sender = "" if each.asked is None else each.asked.sender
-            status = "stored" if each.asked is None or not each.asked.receipt.reopens else "retried"
+            status = "accepted" if each.has_lost_event else "stored"
+            if each.asked is not None and each.asked.receipt.reopens:
+                status = "retried"
             entries += [TimelineEntry(time_s=each.requested_s, kind="request", name=method, status=status, node=sender)]
             entries += self._converted(each.entries, shows_inherited=each is chain[0])
         return entries
@@ -184,9 +191,14 @@ class TimelineReader:
         entries = [(each, value.time_s) for value in values for each in decode(value.entry.value, f"turn {turn}")]
         requested_s = min(each.time_s for each in values)
         claimed_s = next((time_s for each, time_s in entries if isinstance(each, TurnClaimed)), inf)
+        receipt = await read_receipt(self._bucket, self._agent, turn)
+        if receipt.is_submitted:  # Its journal is created only when a host has room for it.
+            topic = turn_topic(self._agent, receipt.behavior, turn_digest(receipt.request_id, receipt.owner))
+            if (submitted := await self._find_submitted(turn, topic)) is not None:
+                return _StoredTurn(asked or submitted.asked, submitted.requested_s, entries)
         if asked is None:
             asked = await self._find_event(turn, method, requested_s, claimed_s)
-        return _StoredTurn(asked, requested_s, entries)
+        return _StoredTurn(asked, requested_s, entries, has_lost_event=receipt.is_submitted)
 
     async def _values(self, key: str) -> list[Version]:
         stream = stream_of(self._bucket)
@@ -203,27 +215,27 @@ class TimelineReader:
                 values.append(value)
 
     async def _find_event(self, turn: str, method: str, requested_s: float, claimed_s: float) -> TurnAsked | None:
-        """Read the subject of a submitted turn, or search from the creation of the journal to its first claim."""
-        receipt = await read_receipt(self._bucket, self._agent, turn)
-        if receipt.is_submitted:
-            topic = turn_topic(self._agent, receipt.behavior, turn_digest(receipt.request_id, receipt.owner))
-            if (submitted := await self._find_submitted(turn, topic)) is not None:
-                return submitted
+        """Search the log from the creation of the journal to its first claim."""
         [subject] = self._bus.subjects.durables(full_name(TurnAsked), f"{self._agent}.{method or '*'}")
         for from_s, until_s in (requested_s, claimed_s + SKEW_S), (requested_s - SKEW_S, requested_s):
-            async for inbound, asked in self._events(subject, await position_at(self._bus, subject, from_s), until_s):
+            position = await position_at(self._bus, subject, from_s)
+            async for inbound, asked, _ in self._events(subject, position, until_s):
                 if asked.id == turn and inbound.frame.source == self._agent:  # Any member can publish on this subject.
                     return asked
         return None
 
-    async def _find_submitted(self, turn: str, topic: str) -> TurnAsked | None:
-        async for inbound, asked in self._events(self._bus.subjects.durable(full_name(TurnAsked), topic), 0, inf):
+    async def _find_submitted(self, turn: str, topic: str) -> _StoredTurn | None:
+        subject = self._bus.subjects.durable(full_name(TurnAsked), topic)
+        async for inbound, asked, stored_s in self._events(subject, 0, inf):
             if str(inbound.frame.message_id(0)) == turn:  # The agent ignores all other fields too.
-                return TurnAsked(request=asked.request, submission=asked.submission, sender=inbound.frame.source)
+                trusted = TurnAsked(request=asked.request, submission=asked.submission, sender=inbound.frame.source)
+                return _StoredTurn(trusted, stored_s, ())
         return None
 
-    async def _events(self, subject: str, position: int, until_s: float) -> AsyncIterator[tuple[Inbound, TurnAsked]]:
-        """Yield the valid events after a position in the log."""
+    async def _events(
+        self, subject: str, position: int, until_s: float
+    ) -> AsyncIterator[tuple[Inbound, TurnAsked, float]]:
+        """Yield the valid events after a position in the log, each with its storage time."""
         for _ in range(SEARCHED_REQUESTS):
             stored = await self._bus.transport.after(log_name(self._bus), subject, position)
             if stored is None or stored.time_s > until_s:
@@ -231,7 +243,7 @@ class TimelineReader:
             position = stored.sequence
             if (inbound := await open_event(self._bus, stored, full_name(TurnAsked))) is not None:
                 with suppress(DecodeError):
-                    yield inbound, TurnAsked.FromString(inbound.frame.payloads[0])
+                    yield inbound, TurnAsked.FromString(inbound.frame.payloads[0]), stored.time_s
 
     async def _request_of(self, asked: TurnAsked) -> bytes | None:
         if asked.request_blob and not asked.request:

@@ -16,7 +16,8 @@ class TimelineEntry:
 
     A turn has these kinds of entries, with their statuses in brackets:
 
-    * ``request`` (``stored``, ``retried``): The turn was accepted. A retry's entries follow the failed turn's entries.
+    * ``request`` (``stored``, ``retried``, ``accepted``): The request was stored. If the log has dropped a submitted
+      request, the entry shows when a host accepted it. A retry's entries follow the failed turn's entries.
     * ``run`` (``started``, ``resumed``): A node has started or replayed the handler.
     * ``step`` (``running``, ``done``, ``failed``, ``cancelled``): A step, a request, a job or a durable event.
     * ``attempt`` (``failed``): A call has failed because of an outage, and is tried again.

@@ -8,6 +8,9 @@ from agentbus import Node, Refused
 from agentbus._inspection._timelines import turn_timeline
 from agentbus._inspection._turns import TurnFinder
 from agentbus._turns._codec import TurnAsked
+from agentbus.agents._handler_context import bus_of
+from agentbus.messaging._encoding._serialization import full_name
+from agentbus.storage._timelines._messages import log_name
 from agentbus.storage._timelines._model import redacted
 from agentbus.storage.turns import TurnNotFound
 from agentbus.testing import Simulation
@@ -110,6 +113,30 @@ def test_request_without_a_host_is_queued_with_its_input_and_its_early_signals()
         timeline = await turn.timeline()
         assert (timeline.status, timeline.input) == ("waiting", LETTER)
         assert [(each.kind, each.status) for each in timeline.entries] == [("request", "stored"), ("signal", "unread")]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("outcome", ["completed", "failed", "dropped"])
+def test_submitted_request_has_the_time_of_its_storage_and_not_of_its_first_run(outcome):
+    async def scenario(sim, web):
+        await sim.stop("a")
+        turn = await submit(sim, web)
+        await turn.signal(Decision())
+        stored_s = only(await turn.timeline(), "request").time_s
+        await sim.sleep(15)
+        documents = Documents()
+        documents.is_broken = outcome == "failed"
+        await sim.node("b", agents=[documents])
+        await sim.sleep(60)
+        if outcome == "dropped":
+            bus = bus_of(web)
+            await bus.transport.purge(
+                log_name(bus), *bus.subjects.durables(full_name(TurnAsked), "documents.process.*")
+            )
+        request = only(await turn.timeline(), "request")
+        expected = ("accepted", pytest.approx(75, abs=1)) if outcome == "dropped" else ("stored", 0)
+        assert (request.status, request.time_s - stored_s) == expected
 
     run(scenario)
 
