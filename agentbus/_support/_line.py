@@ -137,6 +137,14 @@ class Line[T: Hashable]:
         """Return the rank of a waiting item. Raises `KeyError`."""
         return NO_RANK if item in self._plain else self._queue_of[item].rank
 
+    def outranks(self, rank: Rank) -> bool:
+        """Return whether an item is ready that has the same sender and a higher priority."""
+        if self._plain:
+            return not rank.sender and rank.priority < NO_RANK.priority
+        if (sender := self._ready.get(rank.sender)) is None:
+            return False
+        return next(each for each in reversed(sender.priorities) if sender.levels[each].ready) > rank.priority
+
     def add(self, item: T, rank: Rank = NO_RANK, deadline_s: float = inf) -> None:
         """Let an item wait. An item that already waits keeps its place."""
         if rank is NO_RANK and deadline_s == inf and not (self._queue_of or self._blocked):
@@ -279,3 +287,24 @@ class Line[T: Hashable]:
         sender.ready_count -= 1
         if not sender.ready_count:
             del self._ready[name]
+
+
+class Overtaking:
+    """Chooses between a line and a *front line*, whose items have been promised the next grants.
+
+    A front line grows if its items cannot use their grants for a while. Higher priorities therefore overtake it, except
+    at every tenth grant.
+    """
+
+    __slots__ = ("_count",)
+
+    def __init__(self) -> None:
+        self._count = 0  # the grants to the other line since the last grant to the front line
+
+    def choose[T: Hashable](self, front: Line[T], line: Line[T]) -> Line[T]:
+        """Return the line that gets the next grant. `front` must be ready."""
+        if self._count < RELIEF - 1 and line.outranks(front.rank_of(front.first())):
+            self._count += 1
+            return line
+        self._count = 0
+        return front

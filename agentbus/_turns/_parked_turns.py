@@ -436,7 +436,8 @@ class ParkedTurns:
         overdue = [(key, wait) for key, wait in woken if wait.revision in self._woken]
         overdue = [(key, wait) for key, wait in overdue if wait.sequence not in (self._backlog or ())]
         self._woken = {wait.revision for _, wait in woken}
-        if len(self._worker.held) >= self._worker.demand.limit:  # The events probably wait for a free slot.
+        demand = self._worker.demand
+        if len(self._worker.held) >= demand.limit + demand.ahead:  # The events probably wait until this host fetches.
             return
         for key, wait in overdue[:REPEATED_WAKE_UPS]:
             if (entry := await self._current(key, wait)) is not None:

@@ -3,7 +3,7 @@
 A consumer delivers in the order of the log, so an urgent turn would wait behind the whole backlog. The hosts therefore
 keep fetching while their slots are busy, and *queue* each event that cannot start at once:
 
-1. The host stores a `QueuedEvent` with the turn's rank, and returns the event to the log with a long delay.
+1. The host stores a `QueuedEvent` with the turn's rank, and only then returns the event to the log with a long delay.
 2. All hosts watch these records, and keep them in a `Line`.
 3. A host with a free slot deletes the first record by compare-and-set, and continues the delivery of its event.
 
@@ -21,12 +21,13 @@ import contextvars
 from collections import deque
 from collections.abc import Collection, Coroutine
 from contextlib import suppress
+from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from google.protobuf.message import DecodeError
 
 from ..._concurrency._tasks import OwnedTasks, cancel, wait_for_event
-from ..._support._line import NO_RANK, Line, Rank
+from ..._support._line import NO_RANK, Line, Overtaking, Rank
 from ..._support._subjects import matches
 from ...agents._behavior_specs import RpcSpec
 from ...declared._sender_conflicts import parser_for
@@ -61,6 +62,8 @@ MARGIN_S = 5.0
 """An event is not taken this shortly before its delay ends, because it could be delivered to a second host."""
 CLAIM_S = 2.0
 """Seconds for which a slot is reserved while the signature of a taken event is checked."""
+CROSSING_S = 5.0
+"""If another host takes an event this soon after its return to the log, the delay may have reached the broker last."""
 RETRY_S = 1.0
 _NOTICES = Rank(sender=" ")
 """Notices take their turns like one more sender. No agent has this name."""
@@ -69,6 +72,7 @@ _NOTICES = Rank(sender=" ")
 class _Queued(NamedTuple):
     event: QueuedEvent
     revision: int
+    returned_s: float  # when this host returned the event to the log, or -inf if another host did
 
 
 class _Taking:
@@ -111,12 +115,14 @@ class TurnBacklog:
         self._tasks = OwnedTasks()
         self._queued: dict[int, _Queued] = {}  # the stored records, by sequence number
         self._line: Line[int] = Line()  # those that this host is not trying to take
-        self._called: Line[int] = Line()  # Turns that a limit has woken wait here instead, and go first.
+        self._called: Line[int] = Line()  # Turns that a limit has woken wait here instead.
+        self._overtaking = Overtaking()
         self._at_limits: set[int] = set()  # the sequence numbers of the turns that are parked at any limit
         self._limit_waits: dict[str, int] = {}  # the same numbers, by the key of the wait
         self._pacing = StartPacing(self._line, turns_ahead(limits), self._is_limit_busy) if limits else None
         self._arrived: deque[Inbound] = deque()  # the fetched events that are neither running nor being queued
-        self._ranking: set[Inbound] = set()  # the fetched events whose requests are being read
+        self._ranking: set[Inbound] = set()  # the fetched events that are being queued
+        self._unstored: dict[bytes, Inbound] = {}  # those whose records are being written, by the record's value
         self._queueing_count = 0  # the tasks that queue an event
         self._taking: set[_Taking] = set()
         self._taken: dict[int, _Taking] = {}  # the successful attempts whose events are on their way to the worker
@@ -130,6 +136,9 @@ class TurnBacklog:
         self._worker.demand.ahead = 0
         self._worker.intake = None
         cancel(*self._tasks)
+        for inbound in self._unstored.values():  # Its record may be stored, so another host may be taking it.
+            self._return_event(inbound, self._consumer.ack_wait_s)
+        self._unstored.clear()
         for inbound in (*self._ranking, *self._arrived):
             self._worker.reject(inbound, range(1), "its agent is stopping")
         self._ranking.clear()
@@ -164,13 +173,20 @@ class TurnBacklog:
         if not number.isdecimal():
             return
         sequence = int(number)
-        if sequence in self._queued and self._queued[sequence].revision == entry.revision:
-            return
+        if (known := self._queued.get(sequence)) is not None:
+            if known.revision == entry.revision:
+                return
+            if entry.deleted and known.revision < entry.revision and self._now_s() < known.returned_s + CROSSING_S:
+                self._shorten_delay(known.event)
         self._forget(sequence)
         with suppress(DecodeError):
             event = QueuedEvent.FromString(entry.value)
+            returned_s = -inf
+            if (inbound := self._unstored.pop(entry.value, None)) is not None:
+                returned_s = self._now_s()
+                self._return_event(inbound, max(0.0, event.until_s - returned_s))
             if event.address and event.sequence == sequence:
-                self._remember(_Queued(event, entry.revision))
+                self._remember(_Queued(event, entry.revision, returned_s))
         self.advance()
 
     def note_wait(self, key: str, wait: WaitingTurn) -> None:
@@ -208,8 +224,6 @@ class TurnBacklog:
             self._spawn(self._queue(inbound), "queue a turn")
 
     def _next_queued(self) -> int | None:
-        if self._called:
-            return self._called.take()
         line, pacing = self._line, self._pacing
         if pacing is not None:
             is_stalled = bool(self._arrived) and not self._has_room_for(job_of(self._arrived[0]))
@@ -217,6 +231,8 @@ class TurnBacklog:
                 pacing.unblock_all()
             while line.is_ready and pacing.blocks(line.rank_of(line.first()), must_progress=is_stalled):
                 pass
+        if self._called:
+            line = self._overtaking.choose(self._called, line)
         return line.take() if line.is_ready else None
 
     def _start_taking(self, queued: _Queued) -> None:
@@ -308,27 +324,21 @@ class TurnBacklog:
             is_called=job.sequence in self._at_limits,
         )
         bucket = await self._open_bucket()
-
-        def return_event() -> None:
-            if inbound in self._ranking:
-                self._ranking.remove(inbound)
-                self._worker.set_aside(job, delay_s)
-
-        # The delay follows the write on the connection, so that a crash does not leave a delay without a record. It
-        # does not wait for the acknowledgement, because it could then replace the delay of a turn that another host
-        # has taken and parked meanwhile.
-        self._bus.loop.call_soon(return_event)
         key, value = f"{self._prefix}{job.sequence}", event.SerializeToString()
-        try:
-            while True:
-                with suppress(AgentBusError), using_reserve():  # A full bucket gets room when turns end.
+        self._unstored[value] = inbound
+        while value in self._unstored:
+            try:
+                with using_reserve():  # A full bucket gets room when turns end.
                     revision = await bucket.put(key, value, ttl_s=delay_s)
-                    break
+            except AgentBusError:
                 await asyncio.sleep(RETRY_S)
-        except asyncio.CancelledError:
-            self._shorten_delay(event)
-            raise
-        self.note(Entry(key=key, value=value, revision=revision))
+            else:
+                if value in self._unstored:  # Otherwise, the watch was quicker, and may have reported later changes.
+                    self.note(Entry(key=key, value=value, revision=revision))
+
+    def _return_event(self, inbound: Inbound, delay_s: float) -> None:
+        self._ranking.remove(inbound)
+        self._worker.set_aside(job_of(inbound), delay_s)
 
     def _shorten_delay(self, event: QueuedEvent) -> None:
         if (takeover := self._worker.demand.takeover) is not None:

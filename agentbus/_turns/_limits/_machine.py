@@ -6,6 +6,9 @@ is also how a new keeper learns about the waiting work. In doubt, a permit count
 A parked turn has no process. All copies report it, and it gets one place in the line. When that place is reached, the
 keeper *calls* the turn: it reserves a permit, and lets one copy wake the turn. The turn then asks for a permit in any
 process, and goes first. Nobody can use a reservation, so the record does not list it.
+
+A called turn is *late* if its reservation ends first, for example because no host has a free slot. The keeper then
+calls the next turn, so a whole backlog can become late. Higher priorities therefore overtake a late turn.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
 
-from ..._support._line import Line, Rank
+from ..._support._line import Line, Overtaking, Rank
 from ._accounts import LimitAccounts
 from ._codec import LimitGrants, LimitRecord, LimitReport, PermitRequest
 from ._model import LimitTerms
@@ -72,6 +75,7 @@ class _KnownTicket:
     has_started: bool = False
     goes_first: bool = False
     since_s: float = 0.0
+    is_late: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -112,6 +116,7 @@ class KeeperMachine:
         self._accounts = LimitAccounts(terms)
         self._line: Line[_KnownTicket | _ParkedPlace] = Line()
         self._front: Line[_KnownTicket | _ParkedPlace] = Line()  # the turns that were called
+        self._overtaking = Overtaking()
         self._parked: dict[int, _ParkedPlace] = {}  # by turn
         self._reserved: dict[int, _TurnReservation] = {}  # by turn, with the earliest first
         self._called: dict[int, None] = {}  # the turns that go first, with the oldest first
@@ -196,9 +201,11 @@ class KeeperMachine:
             self._parked[turn].tickets[holder, number] = None
             holder.waiting[number] = self._parked[turn]
             return
-        holder.waiting[number] = _KnownTicket(holder, number, rank, goes_first=line is self._front, since_s=since_s)
-        line.add(holder.waiting[number], rank, since_s)
-        if line is self._front:
+        ticket = _KnownTicket(holder, number, rank, goes_first=line is self._front, since_s=since_s)
+        holder.waiting[number] = ticket
+        line.add(ticket, rank, since_s)
+        if ticket.goes_first:
+            ticket.is_late = turn not in self._reserved
             del self._called[turn]
             self._end_reservation(turn)
             holder.next_reply().next.append(number)
@@ -232,7 +239,10 @@ class KeeperMachine:
         self._update_tenants(now)
         left = MAX_BATCH if self._entry_count < MAX_ENTRIES else 0
         while left and self._front.is_ready and accounts.room_s() <= now:
-            if (item := _take(self._front, now)) is not None:
+            first = self._front.first()
+            is_late = isinstance(first, _ParkedPlace) or first.is_late
+            line = self._overtaking.choose(self._front, self._line) if is_late else self._front
+            if (item := _take(line, now)) is not None:
                 self._grant(item, now)
                 left -= 1
         if accounts.batch_s(len(self._line)) <= now and self._line.is_ready:

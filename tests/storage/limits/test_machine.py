@@ -1,5 +1,7 @@
 """Decisions of the keeper that depend on the exact moment of a fault."""
 
+import pytest
+
 from agentbus._turns._limits._codec import LimitRecord, LimitReport, PermitRequest
 from agentbus._turns._limits._machine import KeeperMachine
 from agentbus._turns._limits._model import LimitTerms
@@ -56,3 +58,33 @@ def test_a_keeper_without_slots_passes_the_running_calls_on_to_its_successor():
     successor = KeeperMachine(LimitTerms(running=1), machine.record(1), 1, 1)
     successor.receive("b", LimitReport(number=1, is_full=True, requests=[PermitRequest(ticket=8)]), 1)
     assert granted(successor, 1) == {}
+
+
+def called_turns(count, arrival_s):
+    """Return a keeper that has called turns of priority 0, which have then asked with the tickets from 101."""
+    machine = KeeperMachine(LimitTerms(running=count), LimitRecord(), 0, 0)
+    turns = range(1, count + 1)
+    places = [PermitRequest(ticket=each, turn=each, is_parked=True) for each in turns]
+    machine.receive("a", LimitReport(number=1, is_full=True, requests=places), 0)
+    assert granted(machine, 0) == {"a": list(turns)}
+    machine.receive("a", LimitReport(number=2, ended=turns), 0)
+    machine.grant(arrival_s)
+    tickets = [PermitRequest(ticket=100 + each, turn=each) for each in turns]
+    machine.receive("a", LimitReport(number=3, requests=tickets), arrival_s)
+    return machine
+
+
+@pytest.mark.parametrize(
+    ("arrival_s", "rank", "expected"),
+    [
+        (2, {"priority": 1}, [*range(201, 210), 101, 210, 211]),
+        (0.5, {"priority": 1}, list(range(101, 113))),
+        (2, {"priority": 0}, list(range(101, 113))),
+        (2, {"priority": 1, "sender": "other"}, list(range(101, 113))),
+    ],
+)
+def test_only_a_higher_priority_overtakes_called_turns_and_only_if_they_are_late(arrival_s, rank, expected):
+    machine = called_turns(12, arrival_s)
+    others = [PermitRequest(ticket=each, **rank) for each in range(201, 221)]
+    machine.receive("a", LimitReport(number=4, requests=others), arrival_s)
+    assert granted(machine, arrival_s) == {"a": expected}
