@@ -29,11 +29,8 @@ async def main():
 
 assert "agentbus.transports.memory" not in sys.modules
 asyncio.run(main())
+assert "structlog" not in sys.modules, "Only `run` needs structlog, which also loads rich."
 from agentbus import run
-from agentbus.observability import configure
-
-assert configure()
-asyncio.run(main())
 
 # A dataclass evaluates its annotations. It ignores the error if that starts a circular import, which is then repeated.
 repeated = [file for file, count in executed.items() if count > 1 and file.endswith(".py")]
@@ -56,8 +53,6 @@ UNUSED = {
     "agentbus.storage",
     "agentbus.transports.embedded",
     "multiprocessing",
-    "rich",
-    "structlog",
 }
 
 

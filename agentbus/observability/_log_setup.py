@@ -10,10 +10,6 @@ codes.
 
 Both formats use the same keys, in the order of `KEYS`. This includes records of Python's `logging`, such as the
 warnings of asyncio.
-
-Importing structlog would take an eighth of a small program's startup time, because it loads rich. JSON lines need only
-the processors of this module, so structlog is configured with those processors when the program imports it. Until then,
-the loggers of agentbus run the processors themselves.
 """
 
 from __future__ import annotations
@@ -22,17 +18,14 @@ import contextlib
 import logging
 import sys
 from collections.abc import Sequence
-from datetime import UTC, datetime
-from functools import partial
-from traceback import format_exception
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
-from .._support._import_hook import AfterImport
+import structlog
+
 from .._text._secret_masking import mask_secrets
 from .._text._terminal_escaping import json_text, printable_lines
 from ..errors import ConfigurationError
 from ._log_fields import log_fields
-from ._loggers import StandIn, has_structured_logs, used_structlog
 
 if TYPE_CHECKING:
     from structlog.typing import EventDict, Processor, WrappedLogger
@@ -45,7 +38,7 @@ DEFAULT_LEVEL = "info"
 _HANDLER = "agentbus"
 _MAX_ERROR_CHARACTERS = 50_000
 _RECORD_ATTRIBUTES = frozenset((*vars(logging.makeLogRecord({})), "message", "asctime"))
-_RESERVED = frozenset(("timestamp", "level", "event", "logger", "exception"))
+_RESERVED = frozenset(("timestamp", "level", "event", "logger", "exception", "_record", "_from_structlog"))
 
 
 def configure(level: str = DEFAULT_LEVEL, json: bool | None = None) -> bool:
@@ -68,42 +61,18 @@ def configure(level: str = DEFAULT_LEVEL, json: bool | None = None) -> bool:
     if json is None:
         json = not (_is_terminal(sys.stdout) and _is_terminal(sys.stderr))
     render = _renderers(json)
-    structlog = used_structlog()
-    if structlog and structlog.is_configured() and structlog.get_config()["logger_factory"] is not StandardError:
+    if structlog.is_configured() and structlog.get_config()["logger_factory"] is not StandardError:
         _join_logging(threshold, render)
         return False
-    if not _join_logging(threshold, render) and not has_structured_logs():
+    if not _join_logging(threshold, render) and not structlog.is_configured():
         return False
-    if structlog:
-        _configure_structlog(structlog, threshold, render)
-        return True
-    if StandIn.write is None:
-        sys.meta_path.insert(0, AfterImport("structlog", _replace_stand_in))
-    StandIn.threshold = threshold
-    StandIn.write = partial(_write, (*_SHARED, *render))
-    return True
-
-
-def _configure_structlog(structlog: Any, threshold: int, render: Sequence[Processor]) -> None:
     structlog.configure(
-        processors=[structlog.contextvars.merge_contextvars, *_SHARED, *render],
+        processors=[structlog.contextvars.merge_contextvars, *_shared(), *render],
         wrapper_class=structlog.make_filtering_bound_logger(threshold),
         logger_factory=StandardError,
         cache_logger_on_first_use=False,
     )
-    StandIn.write = None
-
-
-def _replace_stand_in(structlog: Any) -> None:
-    _configure_structlog(structlog, StandIn.threshold, _renderers(json=True))
-
-
-def _write(processors: Sequence[Processor], name: str, level: str, event: Any) -> None:
-    """Render an event and write its line, as structlog would."""
-    logger = StandardError(name)
-    for processor in processors:
-        event = processor(logger, level, event)
-    logger.msg(event)
+    return True
 
 
 class StandardError:
@@ -124,11 +93,13 @@ class StandardError:
     log = debug = info = warning = error = critical = fatal = exception = msg
 
 
-def _add_origin(logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
-    """Add the logger's name, the level and the time."""
-    level = {"warn": "warning", "exception": "error"}.get(method, method)
-    timestamp = datetime.now(UTC).isoformat().replace("+00:00", "Z")
-    return {**event, "logger": logger.name, "level": level, "timestamp": timestamp}
+def _shared() -> Sequence[Processor]:
+    return (
+        structlog.stdlib.add_logger_name,
+        structlog.processors.add_log_level,
+        structlog.processors.TimeStamper(fmt="iso", utc=True),
+        _add_handler_fields,
+    )
 
 
 def _add_handler_fields(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
@@ -140,13 +111,9 @@ def _add_handler_fields(_logger: WrappedLogger, _method: str, event: EventDict) 
     return {**fields, **event}
 
 
-_SHARED = (_add_origin, _add_handler_fields)
-
-
-def _event_of(record: logging.LogRecord) -> EventDict:
-    """Convert a record with its ``extra=``. A key that the format needs for itself gets the prefix ``extra_``."""
-    event: EventDict = {"event": record.getMessage()}
-    event.update({key: value for key in ("exc_info", "stack_info") if (value := getattr(record, key))})
+def _add_extra(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+    """Add the values of `logging`'s ``extra=``. A key that the format needs for itself gets the prefix ``extra_``."""
+    record: logging.LogRecord = event["_record"]
     reserved = _RESERVED | log_fields().keys()
     for key, value in record.__dict__.items():
         if key not in _RECORD_ATTRIBUTES:
@@ -156,32 +123,11 @@ def _event_of(record: logging.LogRecord) -> EventDict:
 
 def _renderers(json: bool) -> Sequence[Processor]:
     if json:
-        return (_format_traceback, _shorten_errors, in_order, _render_json)
-    import structlog
-
+        renderer = structlog.processors.JSONRenderer(json_text, ensure_ascii=True)
+        return (structlog.processors.format_exc_info, _shorten_errors, in_order, renderer)
     # Use plain tracebacks, because pretty tracebacks show local variables, which may contain secrets.
     console = structlog.dev.ConsoleRenderer(sort_keys=False, exception_formatter=structlog.dev.plain_traceback)
-    return (_format_traceback, _shorten_errors, _escape, in_order, console)
-
-
-def _format_traceback(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
-    """Replace ``exc_info``, in any form that `logging` accepts, with the text of the traceback."""
-    match event.pop("exc_info", None):
-        case (BaseException() as error) | (_, BaseException() as error, _):
-            pass
-        case is_wanted:
-            error = sys.exception() if is_wanted else None
-    if error is not None:
-        event["exception"] = "".join(format_exception(error)).removesuffix("\n")
-    return event
-
-
-def _render_json(_logger: WrappedLogger, _method: str, event: EventDict) -> str:
-    return json_text(event, ensure_ascii=True, default=_json_value)
-
-
-def _json_value(value: Any) -> object:
-    return value.__structlog__() if hasattr(value, "__structlog__") else repr(value)
+    return (structlog.processors.format_exc_info, _shorten_errors, _escape, in_order, console)
 
 
 def _shorten_errors(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
@@ -220,8 +166,14 @@ def _join_logging(threshold: int, render: Sequence[Processor]) -> bool:
         return False
     for handler in ours:
         root.removeHandler(handler)
-    handler = _StandardErrorHandler(render)
+    handler = _StandardErrorHandler()
     handler.set_name(_HANDLER)
+    handler.setFormatter(
+        structlog.stdlib.ProcessorFormatter(
+            foreign_pre_chain=(_add_extra, *_shared()),
+            processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *render],
+        )
+    )
     root.addHandler(handler)
     root.setLevel(threshold)
     return True
@@ -230,15 +182,8 @@ def _join_logging(threshold: int, render: Sequence[Processor]) -> bool:
 class _StandardErrorHandler(logging.Handler):
     """Writes records of Python's `logging` to the current standard error."""
 
-    def __init__(self, render: Sequence[Processor]) -> None:
-        super().__init__()
-        self._render = render
-
     def emit(self, record: logging.LogRecord) -> None:
-        # The program's own processors can end with structlog's `wrap_for_formatter`, which passes the whole event.
-        is_event = hasattr(record, "_logger") and isinstance(record.msg, dict)
-        event = dict(cast("EventDict", record.msg)) if is_event else _event_of(record)
-        _write(self._render if is_event else (*_SHARED, *self._render), record.name, record.levelname.lower(), event)
+        StandardError(record.name).msg(self.format(record))
 
 
 def _is_terminal(stream: object) -> bool:

@@ -1,7 +1,7 @@
 """The loggers of agentbus, which use structlog if the program has configured it, and Python's `logging` otherwise.
 
 The choice is made for each event, so a logger may be created before the program configures logging. This module avoids
-importing structlog, which loads rich and is therefore slow. Until the program imports it, `StandIn` can take its place.
+importing structlog, which loads rich and takes as long to import as agentbus.
 
 The module also limits the rate of repeated log events, and prepares tracebacks for logging.
 """
@@ -12,7 +12,7 @@ import asyncio
 import logging
 import sys
 from collections import OrderedDict
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import cache, partial
 from traceback import format_exception
 from typing import TYPE_CHECKING, Any, cast
@@ -43,23 +43,6 @@ _LEVELS = {
 """The level of each logging method of a structlog logger."""
 _standard_logger = cache(logging.getLogger)
 """`logging.getLogger` takes a lock, and the level is checked for every bid."""
-
-
-class StandIn:
-    """Replaces structlog until the program imports it. Only `_log_setup.configure` sets these fields.
-
-    Attributes:
-        write: Receives the logger's name, the level's name and the event. It is None while the stand-in is unused.
-        threshold: The minimum level.
-    """
-
-    write: Callable[[str, str, dict[str, Any]], None] | None = None
-    threshold = logging.NOTSET
-
-
-def has_structured_logs() -> bool:
-    """Return whether structlog is configured, or will be configured when it is imported."""
-    return StandIn.write is not None or _configured() is not None
 
 
 def get_logger(name: str, **bound: object) -> FilteringBoundLogger:
@@ -109,14 +92,10 @@ class _Logger:
         return _Logger(self._name, {key: value for key, value in self._context.items() if key not in keys})
 
     def get_effective_level(self) -> int:
-        if StandIn.write is not None:
-            return StandIn.threshold
         return logging.NOTSET if _configured() else logging.getLogger(self._name).getEffectiveLevel()
 
     def is_enabled_for(self, level: int) -> bool:
         """Whether an event of this level would be logged."""
-        if StandIn.write is not None:
-            return level >= StandIn.threshold
         return _configured() is not None or _standard_logger(self._name).isEnabledFor(level)
 
     def __getattr__(self, method: str) -> Any:
@@ -136,12 +115,7 @@ class _Logger:
         log(*event, **values)
 
     def _log(self, level: int, event: object = "", /, *args: Any, **values: Any) -> None:
-        """Log the event with `StandIn`, or else with Python's `logging`, followed by its values."""
-        if (write := StandIn.write) is not None:
-            if level >= StandIn.threshold:
-                fields = {**self._context, **values, "event": _filled(str(event), args) if args else event}
-                write(self._name, logging.getLevelName(level).lower(), fields)
-            return
+        """Log the event with Python's `logging`, followed by its values."""
         logger = logging.getLogger(self._name)
         if not logger.isEnabledFor(level):
             return

@@ -6,16 +6,17 @@ structlog back over its socket, and the node passes them to its own handlers and
 
 from __future__ import annotations
 
+import importlib.util
 import logging
 import os
 import pickle
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from importlib.machinery import ModuleSpec
+from types import ModuleType
 from typing import Any, NamedTuple, cast
 
-from ..._support._import_hook import AfterImport
-from ...observability._loggers import has_structured_logs
 from ._work_exception_pickling import dumps, portable
 
 
@@ -37,10 +38,11 @@ def log_settings() -> LogSettings:
     """Returns the current logging configuration of this process."""
     known = [logging.root, *logging.root.manager.loggerDict.copy().values()]
     loggers = [logger for logger in known if isinstance(logger, logging.Logger)]
+    structlog = sys.modules.get("structlog")
     return LogSettings(
         levels={logger.name: logger.level for logger in loggers if logger.level or logger is logging.root},
         handled=frozenset(logger.name for logger in loggers if logger.handlers),
-        structlog=has_structured_logs(),
+        structlog=structlog is not None and structlog.is_configured(),
     )
 
 
@@ -91,7 +93,7 @@ class LogForwarder:
         self._settings = settings
         if settings.structlog and not self._hooked:
             self._hooked = True
-            sys.meta_path.insert(0, AfterImport("structlog", self._configure))  # importing it eagerly would be slow
+            sys.meta_path.insert(0, _AfterImport("structlog", self._configure))  # importing it eagerly would be slow
         if settings.structlog and (structlog := sys.modules.get("structlog")) is not None:
             self._configure(structlog)
 
@@ -153,3 +155,31 @@ def _ancestors(logger: logging.Logger | None) -> Iterator[logging.Logger]:
     while logger is not None:
         yield logger
         logger = logger.parent if logger.propagate else None
+
+
+class _AfterImport:
+    """An entry of `sys.meta_path` that calls a function once a module has been imported."""
+
+    def __init__(self, name: str, then: Callable[[ModuleType], None]) -> None:
+        self._name = name
+        self._then = then
+        self._searching = False
+
+    def find_spec(self, fullname: str, path: object = None, target: object = None, /) -> ModuleSpec | None:
+        if fullname != self._name or self._searching:
+            return None
+        self._searching = True
+        try:
+            spec = importlib.util.find_spec(fullname)
+        finally:
+            self._searching = False
+        if spec is not None and spec.loader is not None:
+            execute = spec.loader.exec_module
+
+            def exec_module(module: ModuleType) -> None:
+                execute(module)
+                if module.__name__ == fullname:
+                    self._then(module)
+
+            spec.loader.exec_module = exec_module
+        return spec
