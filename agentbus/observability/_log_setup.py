@@ -123,11 +123,21 @@ def _add_extra(_logger: WrappedLogger, _method: str, event: EventDict) -> EventD
 
 def _renderers(json: bool) -> Sequence[Processor]:
     if json:
-        renderer = structlog.processors.JSONRenderer(json_text, ensure_ascii=True)
+        renderer = structlog.processors.JSONRenderer(_json_line, ensure_ascii=True)
         return (structlog.processors.format_exc_info, _shorten_errors, in_order, renderer)
     # Use plain tracebacks, because pretty tracebacks show local variables, which may contain secrets.
     console = structlog.dev.ConsoleRenderer(sort_keys=False, exception_formatter=structlog.dev.plain_traceback)
     return (structlog.processors.format_exc_info, _shorten_errors, _escape, in_order, console)
+
+
+def _json_line(event: EventDict, **options: Any) -> str:
+    """A value that JSON cannot hold, such as a dict with tuples as keys, must not fail the handler that logs it."""
+    try:
+        return json_text(event, **options)
+    except TypeError, ValueError:
+        return json_text(
+            {key: value if isinstance(value, str) else repr(value) for key, value in event.items()}, **options
+        )
 
 
 def _shorten_errors(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:

@@ -221,3 +221,18 @@ def test_colours_are_for_terminals_only(out: bool, err: bool, coloured: bool) ->
     else:
         assert "agent" in said
         assert "hall" in said
+
+
+def cyclic_list():
+    items = []
+    items.append(items)
+    return items
+
+
+@pytest.mark.parametrize("value", [{(1, 2): 3}, [{b"key": 1}], cyclic_list()], ids=repr)
+@bare_logging()
+def test_json_line_has_the_repr_of_a_value_that_json_cannot_hold(capsys, value):
+    assert logs.configure()
+    structlog.get_logger("shop").warning("odd", cells=value)
+    (line,) = told(capsys)
+    assert (line["event"], line["level"], line["cells"]) == ("odd", "warning", repr(value))
