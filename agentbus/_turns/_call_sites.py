@@ -3,14 +3,15 @@
 A duration cannot identify a sleep. If a sleep of 70 s is due and the replay asks for 100 s, that call may be the next
 sleep, the same sleep with a random duration, or a sleep until the next full hour. Only the call site tells them apart.
 
-A call site is the call stack within a task. Each call is labelled by the text of its line, without numbers and
-comments, so that the label survives changes to the rest of the file.
+A call site is the chain of calls within a task. Each call is labelled by the global names and the attributes that it
+uses, so the label survives new numbers, new formatting and changes to the rest of the function. The names come from the
+code object, because the source file may be missing, or may already belong to the next release.
 """
 
 from __future__ import annotations
 
-import linecache
-import re
+import dis
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Sequence
 from functools import lru_cache
@@ -20,7 +21,11 @@ from zlib import crc32
 
 from ._handler_tasks import is_application
 
-_IGNORED = re.compile(r"#.*|\b\d[\d_.]*|\s")
+_CALLS = frozenset({"CALL", "CALL_KW", "CALL_FUNCTION_EX", "SEND"})
+_NAME_LOADS = frozenset({"LOAD_GLOBAL", "LOAD_ATTR"})
+
+type _Span = tuple[tuple[int, int], tuple[int, int]]
+"""The line and the column at which an expression starts, and those at which it ends."""
 
 
 class CallSite:
@@ -34,16 +39,16 @@ class CallSite:
             if is_in_task and not is_async:  # This is the event loop.
                 break
             is_in_task = is_async
-            self._calls.insert(0, (frame.f_code, frame.f_lineno))
+            self._calls.insert(0, (frame.f_code, frame.f_lasti))
             frame = frame.f_back
 
     def stored(self, *, is_direct: bool) -> list[int]:
         """Return a label for the task, and one for each call. `is_direct` means that the scope's own task sleeps."""
         task = 0 if is_direct or not self._calls else crc32(self._calls[0][0].co_name.encode())
-        return [task, *(_labels(code).get(line, 0) for code, line in self._calls)]
+        return [task, *(_labels(code).get(offset, 0) for code, offset in self._calls)]
 
     def is_elsewhere(self, own: Sequence[int], recorded: Sequence[int]) -> bool:
-        """Return whether a recorded call site is in another task, or on another line that this release still has."""
+        """Return whether a recorded call site is in another task, or on another call that this release still has."""
         if own[0] != recorded[0]:
             return True
         for (code, _), own_label, label in zip(self._calls, own[1:], recorded[1:], strict=False):
@@ -54,12 +59,21 @@ class CallSite:
 
 @lru_cache(maxsize=1024)
 def _labels(code: CodeType) -> dict[int, int]:
-    """Return the label of each line of a function. Identical lines get new labels if one is added or removed."""
-    by_text: defaultdict[str, list[int]] = defaultdict(list)
-    for line in sorted({line for _, _, line in code.co_lines() if line}):
-        by_text[_IGNORED.sub("", linecache.getline(code.co_filename, line))].append(line)
-    return {
-        line: crc32(f"{text} {number} {len(lines)}".encode())
-        for text, lines in by_text.items()
-        for number, line in enumerate(lines)
+    """Return the label of each offset within a call. Equal calls get new labels if one of them is added or removed."""
+    instructions = [(each, _span(each)) for each in dis.get_instructions(code)]
+    names = sorted((span[0], each.argval) for each, span in instructions if each.opname in _NAME_LOADS)
+    by_names: defaultdict[str, list[_Span]] = defaultdict(list)
+    for start, end in sorted({span for each, span in instructions if each.opname in _CALLS}):
+        used = names[bisect_left(names, (start,)) : bisect_left(names, (end,))]
+        by_names[" ".join(name for _, name in used)].append((start, end))
+    labels = {
+        span: crc32(f"{text} {number} {len(spans)}".encode())
+        for text, spans in by_names.items()
+        for number, span in enumerate(spans)
     }
+    return {each.offset: labels[span] for each, span in instructions if span in labels}
+
+
+def _span(instruction: dis.Instruction) -> _Span:
+    line, end_line, column, end_column = instruction.positions or (None,) * 4
+    return (line or 0, column or 0), (end_line or 0, end_column or 0)

@@ -448,17 +448,22 @@ LOOP = "for _ in range(4): {}; await ctx.step('poll', str)".format
         pytest.param([SLEEP(40)], [SLEEP(100), SLEEP(40)], 135, id="added before"),
         pytest.param([JITTER(40)], [SLEEP(100), JITTER(40)], 135, id="added before jitter"),
         pytest.param([SLEEP(40)], [SLEEP(40), SLEEP(100)], 140, id="added after"),
+        pytest.param([f"{SLEEP(40)}; {SLEEP(100)}"], [SLEEP(100)], 135, id="removed from one line"),
+        pytest.param([SLEEP(40), SLEEP(100)], [SLEEP(100), "ctx.log.info('slept')"], 135, id="replaced by a log line"),
+        pytest.param([JITTER(40)], ["await ctx.sleep(", "40", "+ ctx.rng.random() / 10", ")"], 40, id="formatted"),
         pytest.param([SLEEP(40)], [SLEEP(100)], 40, id="other number"),
         pytest.param([JITTER(40)], ["pass", JITTER(40) + "  # moved", STEP], 40, id="moved"),
         pytest.param([SLEEP(40)], ["pause_s = 40", SLEEP("pause_s")], 40, id="rewritten"),
-        pytest.param([LOOP(JITTER(14))], [LOOP(JITTER("+14"))], 63, id="rewritten in a loop"),
+        pytest.param([LOOP(JITTER(14))], [LOOP(JITTER("abs(14)"))], 63, id="rewritten in a loop"),
     ],
 )
 @simulated
 async def test_release_ends_no_sleep_early(sim, tmp_path, old, new, seconds):
     def release(name, lines):
         (path := tmp_path / name).write_text("\n    ".join(["async def work(ctx):", *lines]) + "\n")
-        return planner(runpy.run_path(str(path))["work"], concurrency=8)
+        work = runpy.run_path(str(path))["work"]
+        path.unlink()  # A deployment can replace or omit the source.
+        return planner(work, concurrency=8)
 
     web = await sim.node("web")
     await sim.node("old", agents=[release("old.py", old)])
