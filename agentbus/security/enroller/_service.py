@@ -53,7 +53,7 @@ from ._enrolment_decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, Re
 from ._key_source import KeySource
 from ._key_updates import KeyRelay
 from ._log_trimming import TRIM_S, RealmTrimming, reach_site
-from ._model import PROBE, RESERVATION, ROLE, Request
+from ._model import PROBE, RENEWAL, RESERVATION, ROLE, Request
 from ._replay_record_room import GROWTH_CHECK_S, make_room_for_records
 from ._shared_register import SharedRegister, unrevoked
 from ._site_provisioning import SiteProvisioner
@@ -249,6 +249,8 @@ class Enroller(Agent):
         if asked.admission == RESERVATION:
             return EnrolmentGrant()
         assert issuer is not None
+        if asked.admission != RENEWAL:  # The operator must not give the new node's name to an agent from now on.
+            await self._storage.save_changes()
         realm = self._storage.snapshot()
         if issuer.public not in realm.public.roles[wanted.role]:
             reason = f"the signing key of the role {wanted.role!r} was replaced during the request. Try again."

@@ -74,6 +74,7 @@ class SharedRegister:
         self._voter_sets = SharedVoterSets(self.state.public.realm)
         self._presence = Presence(self.state.public.realm)
         self._lock = asyncio.Lock()
+        self._copy_lock = asyncio.Lock()
         self._snapshot: RealmSnapshot | None = None
         self._cached = self._published = -1
         self._poll_s = 0.0
@@ -244,11 +245,16 @@ class SharedRegister:
         with suppress(ConfigurationError):  # The folder may be read-only.
             write_secret(self._folder / CACHE, text)
 
+    async def save_changes(self) -> None:
+        """Return once the folder's copy has all changes so far. Concurrent callers share a write."""
+        async with self._copy_lock:
+            if self._cached != (changes := self._replica.changes):
+                await asyncio.to_thread(self._write_copy, records_as_text(self._replica.records))
+                self._cached = changes
+
     async def repair(self, ctx: Context) -> None:
         """Save the copy of the register, and find the nodes that have left or returned."""
-        if self._cached != self._replica.changes:
-            self._cached = self._replica.changes
-            await asyncio.to_thread(self._write_copy, records_as_text(self._replica.records))
+        await self.save_changes()
         joined = {node: each for node, each in self._replica.nodes().items() if each.joined and self._is_valid(each)}
         with suppress(*_OUTAGE):
             await self._mark(ctx, joined, await self._presence.check(ctx.transport, joined))

@@ -60,7 +60,10 @@ async def test_names_are_reserved_once_an_enroller_runs(tmp_path):
 
     async with serve_realm(realm, now_s=now()):
         async with enroller():
-            await fleet.admitted("early", "greeter")
+            for name in ("first", "second", "early"):
+                await fleet.admitted(name, "greeter")
+                with pytest.raises(Conflict, match=f"name of node '{name}'"):
+                    fleet.by_hand("office", "agent", name)
         with pytest.raises(Conflict, match="name of node 'early'"):
             fleet.by_hand("office", "agent", "early")
         identity = Identity(fleet.by_hand("anything", "agent", "*"))
