@@ -16,14 +16,17 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime
 from functools import partial
+from itertools import chain
 from pathlib import Path
 
 from ...errors import StorageFailed
+from ...messaging._durable._retention import USUAL
+from ...transports._stream_specs import is_missing_stream
 from ...transports.embedded._store_check import _temporary_server  # pyright: ignore[reportPrivateUsage]
 from ...transports.nats._jetstream import STREAM_MISSING, ApiError
 from ...transports.nats._paging import list_subjects
 from ...transports.nats._snapshots import Json, call, request
-from ...transports.nats._stream_configuration import is_trimmed
+from ...transports.nats._stream_configuration import age_limit_s, is_trimmed, state_of
 from ...transports.nats._transport import NatsTransport
 
 RECORD_BYTES = 34
@@ -32,6 +35,8 @@ OPEN_S = 600.0
 """The time limit for opening a stream, which may include rebuilding its index."""
 EXPIRY_S = 2.0
 """Seconds within which the servers remove an expired message, each by its own clock."""
+TRIMMED_SHARE = USUAL.target / 2
+"""A log that uses less of its size limit has not been trimmed for space. Trimming can remove more than it needs to."""
 _RETENTION = ("max_age", "max_msgs_per_subject", "allow_msg_ttl", "compression")
 
 
@@ -92,8 +97,8 @@ async def _missing(cluster: NatsTransport, local: NatsTransport, name: str) -> s
         return ""
     if own["last_seq"] > theirs["state"]["last_seq"]:
         return f"the messages after number {theirs['state']['last_seq']}"
-    if is_trimmed(theirs["config"]):  # Any of its messages may have been removed on purpose.
-        return ""
+    if is_trimmed(theirs["config"]):
+        return await _missing_events(cluster, local, theirs, own)
     if theirs["config"]["max_msgs_per_subject"] > 0:
         return await _missing_keys(cluster, local, name)
     newest_dropped = min(own["last_seq"], theirs["state"]["first_seq"] - 1)
@@ -108,6 +113,30 @@ async def _missing(cluster: NatsTransport, local: NatsTransport, name: str) -> s
     return f"{len(gaps)} of the messages from number {min(gaps)}" if gaps else ""
 
 
+async def _missing_events(cluster: NatsTransport, local: NatsTransport, theirs: Json, own: Json) -> str:
+    """Describe the absent events of a log that were too young to be trimmed, unless space may have been short."""
+    name: str = theirs["config"]["name"]
+    if not name.endswith("_log"):  # Payloads and the copied events of an outbox can be removed at any time.
+        return ""
+    states = [state_of(theirs), state_of({**theirs, "state": own})]
+    try:  # Large events are also removed to make room for payloads.
+        states.append(await cluster.stream_state(f"{name.removesuffix('log')}content"))
+    except StorageFailed as error:
+        if not is_missing_stream(error):
+            raise
+    if any(state.fullest[1] >= TRIMMED_SHARE for state in states):
+        return ""
+    deleted = await _deleted(local, name)
+    absent = chain(
+        sorted(await _deleted(cluster, name), reverse=True),
+        range(min(own["last_seq"], theirs["state"]["first_seq"] - 1), own["first_seq"] - 1, -1),
+    )
+    newest = next((each for each in absent if own["first_seq"] <= each <= own["last_seq"] and each not in deleted), 0)
+    if not newest or await _was_dropped(local, theirs, newest, cluster.max_payload):
+        return ""
+    return f"events up to number {newest}"
+
+
 async def _was_dropped(local: NatsTransport, theirs: Json, sequence: int, max_payload: int) -> bool:
     """Return whether a limit explains that the cluster's stream starts after a local message."""
     config, state = theirs["config"], theirs["state"]
@@ -119,7 +148,7 @@ async def _was_dropped(local: NatsTransport, theirs: Json, sequence: int, max_pa
             return True
     else:
         age_s = (datetime.fromisoformat(theirs["ts"]) - datetime.fromisoformat(message["time"])).total_seconds()
-        if 0 < config["max_age"] / 1e9 <= age_s + EXPIRY_S:
+        if 0 < age_limit_s(config) <= age_s + EXPIRY_S:
             return True
         if sequence == state["first_seq"] - 1:
             size = len(message["subject"].encode()) + sum(

@@ -7,6 +7,7 @@ import pytest
 from agentbus.security.realm._last_copies import LastCopy, check_no_last_copy
 from agentbus.testing import Cluster
 from agentbus.transports.nats._snapshots import call, request
+from agentbus.transports.nats._stream_configuration import trimmed
 from harness.damaged_stores import lost_file, lost_records, stopped, zeroed_block
 from tests.storage.backup.conftest import connected
 
@@ -66,3 +67,22 @@ async def test_store_is_replaceable_if_limits_and_new_values_explain_the_differe
             await call(cluster, "STREAM.MSG.DELETE.size", {"seq": 35})  # A deletion cannot be told from a loss.
             with pytest.raises(LastCopy):
                 await check_no_last_copy(cluster, tmp_path, [own / "size"])
+
+
+async def test_log_is_the_last_copy_unless_its_age_or_its_size_explains_a_trim(tmp_path):
+    roomy = trimmed({"max_bytes": 10**7}, 3600)
+    lost = {"oldest_log": roomy, "middle_log": roomy}
+    explained = {"aged_log": trimmed(roomy, 1), "full_log": trimmed({}, 3600), "large_log": roomy, "large_content": {}}
+    async with Cluster(1, folder=tmp_path) as server:
+        await create(server, lost | explained | {"whole_log": roomy})
+        async with stopped(server, 0):
+            own = shutil.copytree(next(tmp_path.rglob("streams")), tmp_path / "own")
+        async with connected(server.url) as cluster:
+            logs = [name for name in explained if name.endswith("_log")]
+            for name in "oldest_log", *logs:
+                await call(cluster, f"STREAM.PURGE.{name}", {"seq": 36})
+            await call(cluster, "STREAM.MSG.DELETE.middle_log", {"seq": 35})
+            await check_no_last_copy(cluster, tmp_path, [own / name for name in (*logs, "whole_log")])
+            for name in lost:
+                with pytest.raises(LastCopy, match="events up to number 35"):
+                    await check_no_last_copy(cluster, tmp_path, [own / name])
