@@ -70,6 +70,7 @@ async def test_a_report_of_waits_counts_briefly_and_only_for_the_handlers_of_its
     service.cycles.receive(Inbound(frame_of(waits, "shop"), "waits", "", node.bus.loop.time()))
     assert [edge.handler for _, edges in service.cycles._reports.values() for edge in edges] == ["shop 1"]
     await sim.sleep(1)
+    service.cycles.check()
     assert not service.cycles._reports
 
 

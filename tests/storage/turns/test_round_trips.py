@@ -85,7 +85,7 @@ async def test_turn_with_three_steps_needs_only_single_writes_until_its_end(sim,
     else:
         await node.request(Reviewer.review, Case(), to="reviewer", id=None if how == "request" else "7")
     await sim.sleep(0.01)  # The history's entry follows later.
-    assert calls == ["store"] * writes + ["after"] * (how == "submit")  # This read finds the turns that await it.
+    assert calls == ["store"] * writes + ["after"] * (how != "request")  # This read finds the turns that await it.
 
 
 def stop_watch(sim, monkeypatch, *, is_woken):
