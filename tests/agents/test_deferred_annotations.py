@@ -10,6 +10,7 @@ PROGRAM = '''
 import asyncio
 from typing import TYPE_CHECKING
 
+import pytest
 from agentbus import Agent, Message, Node, rpc
 from agentbus.cli.commands._run import make_agents
 from agentbus.conversations import tool
@@ -52,6 +53,7 @@ asyncio.run(main())
 '''
 
 
+@pytest.mark.slow
 def test_annotations_may_name_what_is_only_imported_for_type_checkers(tmp_path: Path) -> None:
     (tmp_path / "shop.py").write_text(PROGRAM)
     words = [sys.executable, "-W", "error", "shop.py"]

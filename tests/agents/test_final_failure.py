@@ -146,6 +146,7 @@ def test_turn_is_not_replayed_after_a_crash_in_its_hook():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_hook_is_not_called_for_a_cancelled_turn():
     async def scenario(sim):
         shop = Shop(lambda ctx: ctx.sleep(600))

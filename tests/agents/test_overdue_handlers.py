@@ -59,6 +59,7 @@ async def test_overdue_event_becomes_a_dead_letter(sim, kind):
     assert (len(starts), len(await node.dead_letters.ls())) == (5, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["request", "entity request", "job", "turn"])
 @pytest.mark.parametrize("sender", ["event", "turn", "step"])
 @simulated

@@ -268,6 +268,7 @@ async def test_attempt_that_may_have_undone_its_work_is_not_continued(sim, effec
     assert "may have undone" in reason
 
 
+@pytest.mark.slow
 @in_all_work
 @simulated
 async def test_undo_stops_every_kind_of_work(sim, work):

@@ -86,6 +86,7 @@ async def test_own_handler_of_a_built_in_event_is_wrapped_but_a_timer_is_not(sim
     assert (seen, len(ticks)) == ({"PeerEvent"}, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("durable", [False, True])
 @simulated
 async def test_hosted_models_and_tools_are_wrapped(sim, durable):

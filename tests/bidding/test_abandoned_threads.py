@@ -85,6 +85,7 @@ async def test_streaming_job_avoids_a_blocked_worker(farm):
     assert farm.runs == [("w0", 0), ("w1", 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("process", "winner"), [(False, "w1"), (True, "w0")])
 @on_a_farm
 async def test_job_behind_a_cancelled_job_moves_if_the_function_continues(farm, process, winner):

@@ -189,6 +189,7 @@ async def test_open_question_blocks_no_other_job_and_a_refused_job_never_runs(fa
     assert (await questions(farm), farm.runs) == ({}, [("a", 2)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"sample": 2}, {"award": lowest_bids(2)}], ids=["one", "sample", "two"])
 @on_a_farm
 async def test_rejected_job_goes_to_no_other_bidder(farm, monkeypatch, options):

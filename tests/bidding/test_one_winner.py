@@ -63,6 +63,7 @@ async def test_slow_winners_keep_their_jobs(farm, kind):
     assert repeated(farm) == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize(("fault", "outage_s"), [("reset", 12), ("silent", 12), ("silent", 35), ("pause", 35)])
 @on_a_farm

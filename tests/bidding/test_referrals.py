@@ -51,6 +51,7 @@ def test_burst_is_shared_among_copies_of_one_agent():
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("weight", [0, 1])
 def test_burst_of_streaming_jobs_is_shared(weight):
     async def scenario(sim):

@@ -138,6 +138,7 @@ async def test_three_disconnections_do_not_fail_a_streaming_job(farm):
     assert finished == [farm.runs[3][0]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("streams", [False, True])
 @on_a_farm
 async def test_winner_that_membership_has_declared_dead_can_still_finish_the_job(farm, streams):

@@ -90,6 +90,7 @@ async def test_a_state_grows_shrinks_and_moves_without_leaving_chunks(sim, max_p
     assert stored.value == EntityEntry(state=Volume(data=data(10)).SerializeToString()).SerializeToString()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["crash", "freeze"])
 @pytest.mark.parametrize("batches", [1, 4, 5])
 @simulated

@@ -97,6 +97,7 @@ async def store_again(node, letter):
     return (await node.transport.store(stored.subject, stored.body, message_id="again", headers=headers)).sequence
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("action", "expected"), [("retry", ["x"]), ("retry the copy", ["x"]), ("drop", [])])
 @simulated
 async def test_letter_that_was_stored_twice_counts_once(sim, action, expected):
@@ -118,6 +119,7 @@ async def test_letter_that_was_stored_twice_counts_once(sim, action, expected):
     assert await lines(node, letter.headers["Agentbus-Entity-Key"]) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["agent", "singleton", "entity", "reminder"])
 def test_simultaneous_retries_of_two_copies_deliver_a_letter_once(kind):
     async def scenario(office):

@@ -87,6 +87,7 @@ async def test_request_is_committed_by_two_single_writes(sim, writes):
     assert await add(await sim.node("b", agents=[Tally()])) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("servers", [1, 3])
 async def test_entry_is_refused_after_a_takeover_and_after_a_later_commit(servers, writes):
     async def take_over(store, entry):

@@ -52,6 +52,7 @@ async def test_publish_does_not_overtake_events_that_have_just_left_the_queue(no
     assert sequences == sorted(sequences)
 
 
+@pytest.mark.slow
 def test_publishes_that_wait_for_the_streams_name_that_cause_and_leave_the_queue_usable():
     async def scenario(sim):
         node = await sim.node("sensor")

@@ -131,6 +131,7 @@ async def lent(node, stream=LOG):
     return (await node.transport.stream_state(stream)).lent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reader", "limits", "size", "stream"),
     [
@@ -149,6 +150,7 @@ async def test_agent_that_reads_its_own_events_drains_a_full_log(sim, reader, li
     assert 1 < await lent(shop, stream) < 5
 
 
+@pytest.mark.slow
 @simulated
 async def test_publishers_cannot_use_the_room_that_was_lent(sim):
     sent = []
@@ -159,6 +161,7 @@ async def test_publishers_cannot_use_the_room_that_was_lent(sim):
     assert len(later) == pytest.approx(len(accepted), abs=2)
 
 
+@pytest.mark.slow
 @simulated
 async def test_node_that_may_shrink_the_log_keeps_the_events_in_the_lent_room(sim):
     sent, limits = [], replace(LIMITS, shrink=True)
@@ -186,6 +189,7 @@ async def test_log_that_was_filled_beyond_the_reserve_drains(sim, reader, share)
     await drain(sim, sent, invoices_of(accepted, 1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reader", "limits", "count", "size"),
     [
@@ -212,6 +216,7 @@ async def test_event_that_is_larger_than_the_reserve_gets_room(sim, reader):
     await drain(sim, sent, invoices_of(accepted, 1))
 
 
+@pytest.mark.slow
 @simulated
 async def test_turns_that_have_filled_the_log_can_publish(sim):
     class Invoicing(Agent):
@@ -229,6 +234,7 @@ async def test_turns_that_have_filled_the_log_can_publish(sim):
     await sim.until(lambda: sorted(sent) == invoices_of(range(16), 1), timeout_s=300, every_s=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("base", [Agent, Entity])
 @simulated
 async def test_log_does_not_grow_for_the_requests_of_a_reader_that_is_failing(sim, base):
@@ -253,6 +259,7 @@ async def test_log_does_not_grow_for_the_requests_of_a_reader_that_is_failing(si
     assert await lent(office) == 1
 
 
+@pytest.mark.slow
 @simulated
 async def test_log_does_not_grow_for_an_absent_reader(sim):
     shop = await absent(sim, mailing([]), LIMITS)
@@ -263,6 +270,7 @@ async def test_log_does_not_grow_for_an_absent_reader(sim):
     assert await lent(shop) == 1
 
 
+@pytest.mark.slow
 @simulated
 async def test_reader_stops_with_an_error_while_the_servers_lack_storage(sim):
     def refuse(*_):

@@ -88,6 +88,7 @@ async def fill_queue_and_log(sim, agent):
     return web, accepted, refusals[-1]
 
 
+@pytest.mark.slow
 @simulated
 async def test_fixed_release_handles_the_events_that_the_full_queue_has_refused(sim):
     broken, handled = [True], []
@@ -105,6 +106,7 @@ async def test_fixed_release_handles_the_events_that_the_full_queue_has_refused(
     assert sorted(handled) == list(range(accepted))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options", [{"durable": "counter", "max_deliver": 2}, {"base": Entity, "key": lambda click: click.page.strip()}]
 )

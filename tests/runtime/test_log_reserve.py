@@ -45,6 +45,7 @@ async def used(node):
     return (await node.transport.stream_state(LOG)).fullest[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("desk", [PlainDesk, EntityDesk, TurnDesk])
 @pytest.mark.parametrize("has_grown", [False, True])
 @simulated
@@ -115,6 +116,7 @@ async def test_handlers_for_which_a_reader_waits_may_use_the_reserve(sim, way):
     await drain(sim, sent, invoices_of([*accepted, 99], 1))
 
 
+@pytest.mark.slow
 @simulated
 async def test_dead_letters_return_to_a_log_that_handlers_have_filled(sim):
     booked, release = [], {"is_faulty": True}

@@ -188,6 +188,7 @@ async def test_new_subscriber_replays_the_finished_events_within_the_limits(sim)
     assert handled == list(range(300 - len(handled), 300))
 
 
+@pytest.mark.slow
 @SIZES
 @READERS
 @simulated
@@ -267,6 +268,7 @@ async def test_abandoned_entity_holds_only_its_own_retried_letters(sim):
     assert handled == [1]
 
 
+@pytest.mark.slow
 @SIZES
 @READERS
 @simulated
@@ -296,6 +298,7 @@ async def test_event_stays_until_each_of_two_names_has_finished_it(sim):
     assert await count_in(office, page_subject("default"), "agentbus_default_seen") == 0
 
 
+@pytest.mark.slow
 @simulated
 async def test_sleeping_turn_does_not_hold_the_finished_turns(sim):
     class Worker(Agent):
@@ -312,6 +315,7 @@ async def test_sleeping_turn_does_not_hold_the_finished_turns(sim):
     assert (await sleeper).number == 0
 
 
+@pytest.mark.slow
 @simulated
 async def test_log_that_sleeping_turns_have_filled_does_not_recommend_their_removal(sim):
     class Worker(Agent):

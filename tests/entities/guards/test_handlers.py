@@ -15,6 +15,7 @@ from tests.entities.journal import Journal, Lines, Note, Noted, Read, Ring, line
 from .copies import NUMBER, Once, reasons, start
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mistake", "text"),
     [

@@ -48,6 +48,7 @@ async def test_rollback_resets_what_restore_appends_to_or_derives(sim, padding, 
     assert await texts_after_crash(sim, web) == earlier
 
 
+@pytest.mark.slow
 @simulated
 async def test_rollback_keeps_what_hooks_and_lifespans_have_set(sim):
     class Connected(Ledger):

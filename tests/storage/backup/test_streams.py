@@ -275,6 +275,7 @@ async def test_nodes_refuse_to_start_until_an_interrupted_upload_is_repeated(
         assert (await node.transport.stream_state(node.streams.log)).messages == 1
 
 
+@pytest.mark.slow
 async def test_a_node_that_started_without_storage_opens_no_partial_stream(old, new, realm, file, monkeypatch):
     async def unavailable(*_):
         raise StorageFailed("JetStream has no leader")

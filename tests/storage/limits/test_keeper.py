@@ -29,6 +29,7 @@ def callers(service, limit, count=4, seconds=0.0):
     return Api
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rate", "period_s", "peak"), [(10, 1, 10), (2.5, 1, 3), (0.5, 1, 1), (30, 6, 30)])
 @simulated
 async def test_copies_use_the_whole_rate_and_no_more(sim, rate, period_s, peak):

@@ -43,6 +43,7 @@ async def paused_fleet(sim, service, seconds):
     return web
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crashes", [False, True])
 @simulated
 async def test_one_call_checks_a_long_pause_every_five_minutes(sim, crashes):

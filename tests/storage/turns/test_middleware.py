@@ -238,6 +238,7 @@ async def test_retry_after_a_timeout_repeats_no_step(sim):
 # -- deadline ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wait", ["sleep", "parked sleep", "short sleeps", "sleep in a step", "outage"])
 @simulated
 async def test_deadline_starts_again_after_a_wait(sim, wait):

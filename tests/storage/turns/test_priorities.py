@@ -130,6 +130,7 @@ async def test_request_with_a_waiting_caller_overtakes_too(sim):
     assert office.names[:2] == ["bulk0", "urgent"]
 
 
+@pytest.mark.slow
 @signing
 def test_backlog_survives_the_crash_of_all_hosts_in_its_order(signed):
     async def scenario(sim):
@@ -217,6 +218,7 @@ async def test_full_backlog_leaves_further_turns_in_the_log(sim, monkeypatch):
     assert (len(office.starts), office.repeated) == (21, [])
 
 
+@pytest.mark.slow
 @signing
 @pytest.mark.parametrize("concurrency", [2, 64])
 def test_urgent_turn_and_other_tenant_overtake_a_backlog_at_a_limit(signed, concurrency):

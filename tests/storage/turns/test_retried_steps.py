@@ -190,6 +190,7 @@ def test_key_of_the_turn_in_an_argument_counts_as_used(suffix):
     assert has_stopped(run(work, Bank()), "another step may have undone it")
 
 
+@pytest.mark.slow
 def test_step_that_has_not_used_its_key_may_be_called_again_after_another_step():
     async def take():
         if not bank.calls:

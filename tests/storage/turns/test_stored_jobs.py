@@ -74,6 +74,7 @@ async def test_job_waits_for_its_buyer_and_then_for_a_worker(sim):
     assert await job.result() == Label(worker="late")
 
 
+@pytest.mark.slow
 @simulated
 async def test_job_has_no_deadline_by_default(sim):
     job = await submitted(sim, office(), slow=Worker(keys := [], work_s=900))

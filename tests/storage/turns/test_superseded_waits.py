@@ -25,6 +25,7 @@ class Sleeper(Agent):
             await waiter.wait(1000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "remedy"), [("freeze", "thaw"), ("pause", "resume"), ("disconnect", "reconnect")])
 def test_former_run_does_not_store_its_wait_again(fault, remedy, monkeypatch):
     monkeypatch.setattr(_journal_writer, "LOOK_S", 1000.0)  # The periodic check must lose the race.

@@ -169,6 +169,7 @@ async def sell(sim, events, then, *, sees_reply=False):
     return events
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 @pytest.mark.parametrize("kind", [*MESSAGES, *REPLIES])
 @simulated

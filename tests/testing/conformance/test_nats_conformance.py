@@ -48,6 +48,7 @@ async def run(check: Check, server: NatsServer, broker: Broker | None = None) ->
     assert not {task.get_name() for task in others if task.get_name().startswith("nats-")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", CHECKS, ids=str)
 async def test_promise(check: Check, shared_server: NatsServer) -> None:
     await run(check, shared_server)
