@@ -6,11 +6,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 PROGRAM = '''
 import asyncio
 from typing import TYPE_CHECKING
 
-import pytest
 from agentbus import Agent, Message, Node, rpc
 from agentbus.cli.commands._run import make_agents
 from agentbus.conversations import tool
