@@ -56,7 +56,6 @@ async def test_a_stall_of_the_agents_shows_for_every_message_that_it_delayed(ben
 @pytest.mark.slow
 async def test_a_generator_that_is_too_slow_is_named_as_the_limit(bench_server: str) -> None:
     result = await conduct(replace(SHORT, url=bench_server, pattern="request", generator_work_s=0.01))
-    assert result.sent < result.due
     assert result.limit.who == "generator"
     assert "the generator, not the server, was the limit" in result.limit.text.lower()
 

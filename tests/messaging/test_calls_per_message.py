@@ -1,10 +1,12 @@
 """The rate of live messages follows the number of function calls, which does not depend on the machine."""
 
 import asyncio
+import decimal
 import sys
 from collections import Counter
 from contextlib import contextmanager
 
+import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, on, rpc
@@ -12,6 +14,13 @@ from tests.entities.journal import simulated
 
 COUNT = 64
 PACKAGES = ("agentbus._support", "agentbus.agents", "agentbus.declared", "agentbus.messaging", "agentbus.runtime")
+
+
+@pytest.fixture(autouse=True)
+def default_decimal_context():
+    """A node makes more calls to protect a changed context, which another test may have left."""
+    with decimal.localcontext(decimal.DefaultContext):
+        yield
 
 
 class Stage(Agent):
