@@ -252,3 +252,18 @@ def test_handler_that_saves_holds_back_the_next_event_until_it_ends():
         assert journal.numbers == list(range(6))
 
     Simulation().run(scenario)
+
+
+@pytest.mark.parametrize(("count", "size"), [(300, 20_000), (40, 200_000), (800, 5000)])
+def test_backlog_is_read_from_the_log_only_once(monkeypatch, count, size):
+    refills, refill = [], _machine.Lane.refill
+    monkeypatch.setattr(_machine.Lane, "refill", lambda lane, *more: refills.append(lane) or refill(lane, *more))
+
+    async def scenario(sim):
+        node = await sim.node("a")
+        await pay(node, range(count), size=size)
+        await node.add(Journal(slowly), name="till")
+        assert (await booked(node, timeout_s=600)).numbers == list(range(count))
+
+    Simulation().run(scenario)
+    assert not refills
