@@ -90,7 +90,7 @@ def record(market: Market, file: Path, duration_s: float) -> None:
 def evaluate(file: Path) -> bool:
     samples = report.second_half([*map(json.loads, file.read_text("utf-8").splitlines())])
     period = f"from minute {samples[0]['at_s'] / 60:.0f} to minute {samples[-1]['at_s'] / 60:.0f}"
-    return show(f"Work {period}", report.work(samples)) & show(f"Resident memory {period}", report.growth(samples))
+    return show(f"Work {period}", report.work(samples)) & show(f"Anonymous memory {period}", report.growth(samples))
 
 
 def stored(market: Market) -> Iterator[Figure]:

@@ -45,10 +45,11 @@ def _role(words: list[str]) -> str | None:
 
 def _usage(process: Path) -> Usage:
     fields = (process / "stat").read_text("utf-8").rpartition(") ")[2].split()
-    resident_pages = int((process / "statm").read_text("ascii").split()[1])
+    resident_pages, file_pages = map(int, (process / "statm").read_text("ascii").split()[1:3])
+    anonymous_pages = resident_pages - file_pages  # The kernel can reclaim the pages of files, which would hide growth.
     return Usage(
         pid=int(process.name),
-        megabytes=resident_pages * os.sysconf("SC_PAGE_SIZE") / 1e6,
+        megabytes=anonymous_pages * os.sysconf("SC_PAGE_SIZE") / 1e6,
         cpu_s=(int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK"),
         descriptors=len(os.listdir(process / "fd")),
     )
