@@ -137,7 +137,8 @@ class Guard:
     event with a future timestamp becomes a dead letter after waiting for a day.
 
     A durable event's position is stored as a *claim* in the stream ``agentbus_{realm}_seen``, and copies at other
-    positions are refused.
+    positions are refused. The claims also remember up to 1,024 gaps below the last 4,096 numbers, so that any number of
+    events can overtake a lost delivery. An event in an older gap becomes a dead letter.
 
     Signatures have these limits:
 

@@ -4,7 +4,8 @@ This is step 6 of replay protection, which `_replay_protection` explains.
 
 Every new epoch or subject opens a new stream, which needs a record, so a sender can open any number of streams. The
 streams of a key are therefore hashed to `PAGES` pages. A page larger than `PAGE_BYTES` forgets its least recently used
-stream without open claims. A key thus costs a consumer at most 512 KiB, and cannot affect the pages of other keys.
+stream without open claims. Apart from open claims and gaps, a key thus costs a consumer at most 512 KiB. It cannot
+affect the pages of other keys.
 
 A page has a *floor*, which is the newest time of issue that a forgotten stream had claimed. An event of an unknown
 stream is refused if it was issued at or before the floor. A new stream remembers the floor at the time of its opening.
@@ -206,6 +207,7 @@ class SharedPage:
             if issued_us > newest_us and found in _HANDLED:
                 newest_us = issued_us
             verdicts.append(found)
+        shared.close_gaps()
         if newest_us >= 0:
             self._used |= self.own.used(stream, newest_us)
         return verdicts

@@ -8,10 +8,10 @@ signed, and a *place*, which is its position in the log. `Claims.look` compares 
     claimed          the same   AGAIN: a redelivery, as after a crash; handle it
     claimed          different  COPY: somebody stored the event again; refuse it
     completed                   DONE: refuse it
-    out of window               OLD: refuse it
+    forgotten                   OLD: refuse it
 
-The state consists of a `ReplayWindow` and the places of the numbers that are claimed but not completed. A number that
-has arrived and has no place is completed.
+The state consists of a `ReplayWindow`, the `Gaps` below it, and the places of the numbers that are claimed but not
+completed. A number that has arrived and has no place is completed.
 
 `SharedClaims` combines the claims of all nodes of a consumer, by two rules. A number is taken if any node reports it as
 taken. A node handles an event only if its own record claims the event at that place, and it has read all claims that
@@ -21,12 +21,13 @@ by consuming the event. It cannot cause an event to be handled from two places.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from enum import Enum
 from itertools import chain
 from struct import Struct, error, pack
 
 from ..errors import StorageFailed
+from ._replay_gaps import MAX_GAPS, Gaps, missing_within
 from ._replay_protection import WINDOW, ReplayWindow
 
 MAX_OPEN = 16384
@@ -34,6 +35,8 @@ MAX_OPEN = 16384
 _HEAD = Struct(">BQHI")
 _PAIR = Struct(">QQ")
 _VERSION = 1
+_VERSION_WITH_GAPS = 2
+"""The open claims are followed by the pair (0, `Gaps.forgotten`), and by the start and the length of each gap."""
 _NOTHING = ReplayWindow(0)
 
 
@@ -61,10 +64,11 @@ class Claims:
         open: Maps each claimed but uncompleted number to its place in the log.
     """
 
-    __slots__ = ("_window", "open")
+    __slots__ = ("_gaps", "_window", "open")
 
     def __init__(self) -> None:
         self._window: ReplayWindow | None = None
+        self._gaps: Gaps | None = None  # Without gaps, all numbers below the window are forgotten.
         self.open: dict[int, int] = {}
 
     def look(self, number: int, place: int) -> ClaimVerdict:
@@ -75,9 +79,13 @@ class Claims:
         window = self._window
         if window is not None and number <= window.highest:
             back = window.highest - number
-            if back >= WINDOW:
+            if back < WINDOW:
+                is_missing = window.missing >> back & 1
+            elif self._gaps is None or number <= self._gaps.forgotten:
                 return ClaimVerdict.OLD
-            if not window.missing >> back & 1:
+            else:
+                is_missing = number in self._gaps
+            if not is_missing:
                 return ClaimVerdict.DONE
         return ClaimVerdict.FULL if len(self.open) >= MAX_OPEN else FIRST
 
@@ -103,21 +111,62 @@ class Claims:
         if self.open.get(number) == place:
             del self.open[number]
             window = self._window
-            if window is None or window.missing or number > window.highest:  # It may be another node's claim.
-                self._came(number)
+            if window is None or window.missing or not 0 <= window.highest - number < WINDOW:
+                self._came(number)  # It may be another node's claim.
 
     def take_completed(self, number: int) -> None:
-        """Do `take` and `complete` in one step, for a claim that is stored atomically with the reader's position."""
+        """Do `take` and `complete` in one step, for a claim that is stored atomically with the reader's position.
+
+        Such a reader follows the order of the log, so it needs no gaps.
+        """
         self.open.pop(number, None)
-        self._came(number)
+        self._gaps = None
+        self._move_window(number)
 
     def withdraw(self, number: int) -> None:
         """Treat another node's open claim as if it had not been made. The result cannot be serialized."""
         del self.open[number]
         if self._window is not None and 0 <= (back := self._window.highest - number) < WINDOW:
             self._window.missing |= 1 << back
+        elif self._gaps is not None and self._gaps.forgotten < number <= self.highest:
+            self._gaps.add(range(number, number + 1))
+
+    def close_gaps(self, others: Iterable[Claims], kept: Iterable[int]) -> None:
+        """Close the gaps that other nodes have taken, except for the numbers in `kept`."""
+        if (gaps := self._gaps) is None or not gaps.ranges:
+            return
+        kept = [number for number in kept if number in gaps]
+        for other in others:
+            gaps.ranges = [part for gap in gaps.ranges for part in other._untaken(gap) if part]
+        for number in kept:
+            gaps.add(range(number, number + 1))
+
+    def _untaken(self, span: range) -> Iterator[range]:
+        """Yield the parts of a span that are missing, forgotten or still to come. A part may be empty."""
+        window = self._window or _NOTHING
+        lowest = window.highest - WINDOW + 1
+        gaps = self._gaps or Gaps(lowest - 1)
+        yield range(span.start, min(span.stop, gaps.forgotten + 1))
+        yield from gaps.within(span)
+        inside = range(max(span.start, lowest), min(span.stop, window.highest + 1))
+        yield from missing_within(inside, window.highest, window.missing)
+        yield range(max(span.start, window.highest + 1), span.stop)
 
     def _came(self, number: int) -> None:
+        window = self._window or _NOTHING
+        ahead = number - window.highest
+        if ahead <= -WINDOW and self._gaps is not None:
+            self._gaps.remove(number)
+        elif ahead > 0 and number > WINDOW:
+            if self._gaps is None:
+                self._gaps = Gaps(max(0, window.highest - WINDOW))
+            if ahead > WINDOW or window.missing.bit_length() + ahead > WINDOW:
+                for gap in [*self._untaken(range(max(1, window.highest - WINDOW + 1), number - WINDOW + 1))]:
+                    if gap:
+                        self._gaps.add(gap)
+        self._move_window(number)
+
+    def _move_window(self, number: int) -> None:
         if self._window is None:
             self._window = ReplayWindow(number)
         else:
@@ -129,8 +178,13 @@ class Claims:
         if window is _NOTHING and not self.open:
             return b""
         missing = window.missing.to_bytes((window.missing.bit_length() + 7) // 8, "big")
-        head = _HEAD.pack(_VERSION, window.highest, len(missing), len(self.open))
-        return b"".join((head, missing, pack(f">{2 * len(self.open)}Q", *chain.from_iterable(self.open.items()))))
+        version, pairs = _VERSION, [*self.open.items()]
+        if (gaps := self._gaps) is not None:
+            gaps.trim()
+            version = _VERSION_WITH_GAPS
+            pairs += [(0, gaps.forgotten), *((gap.start, gap.stop - gap.start) for gap in gaps.ranges)]
+        head = _HEAD.pack(version, window.highest, len(missing), len(self.open))
+        return b"".join((head, missing, pack(f">{2 * len(pairs)}Q", *chain.from_iterable(pairs))))
 
     @classmethod
     def from_bytes(cls, kept: bytes) -> Claims:
@@ -144,18 +198,30 @@ class Claims:
             rest = kept[_HEAD.size + size :]
             window = ReplayWindow(highest)
             window.missing = int.from_bytes(kept[_HEAD.size : _HEAD.size + size], "big")
-            claims.open = dict(_PAIR.iter_unpack(rest))
+            pairs = [*_PAIR.iter_unpack(rest)]
         except error as wrong:
             raise StorageFailed(f"the stored claims of a durable stream can't be read: {wrong}") from None
+        claims.open = dict(pairs[:count])
+        claims._gaps = _parse_gaps(pairs[count:], highest)
         whole = len(claims.open) == count <= MAX_OPEN and not window.missing >> WINDOW | window.missing & 1
         if not highest:
             whole = whole and count and not window.missing
-        if version != _VERSION or not whole:
+        if version != (_VERSION_WITH_GAPS if pairs[count:] else _VERSION) or not whole:
             raise StorageFailed(
                 "the stored claims of a durable stream can't be read: they are incomplete, or have another version"
             )
         claims._window = window if highest else None
         return claims
+
+
+def _parse_gaps(pairs: list[tuple[int, int]], highest: int) -> Gaps | None:
+    if not pairs:
+        return None
+    gaps = Gaps(pairs[0][1], [range(start, start + length) for start, length in pairs[1:]])
+    bounds = [gaps.forgotten + 1, *chain.from_iterable((gap.start, gap.stop) for gap in gaps.ranges)]
+    if len(gaps.ranges) > MAX_GAPS or bounds != sorted(bounds) or bounds[-1] > highest - WINDOW + 1:
+        raise StorageFailed("the stored claims of a durable stream can't be read: their gaps are invalid")
+    return gaps
 
 
 class SharedClaims:
@@ -172,21 +238,26 @@ class SharedClaims:
         changed: Whether `own` has unsaved claims, which must be stored before an event is handled.
     """
 
-    __slots__ = ("_others", "changed", "own")
+    __slots__ = ("_others", "_unadopted", "changed", "own")
 
     def __init__(self, own: Claims, others: Iterable[Claims] = ()) -> None:
         self.own = own
         self.changed = False
         self._others = tuple(others)
+        self._unadopted: list[int] = []  # the open claims of other nodes that `own` lacks
         for other in self._others:
             for number in own.open.keys() - other.open.keys():
                 if number <= own.highest and other.look(number, place := own.open[number]) in _OVER:
                     own.complete(number, place)
         # The other nodes have mostly adopted the same claims, and each claim needs only one verdict.
         for number, place in dict.fromkeys(chain.from_iterable(other.open.items() for other in self._others)):
-            if number not in own.open and len(own.open) < MAX_OPEN and self.look(number, place) is ClaimVerdict.AGAIN:
+            if number in own.open or (verdict := self.look(number, place)) is ClaimVerdict.DONE:
+                continue
+            if verdict is ClaimVerdict.AGAIN and len(own.open) < MAX_OPEN:
                 own.open[number] = place
                 self.changed = True
+            else:
+                self._unadopted.append(number)
 
     def look(self, number: int, place: int) -> ClaimVerdict:
         """Return the verdict on a delivery from the claims of all nodes, without changing anything."""
@@ -208,6 +279,10 @@ class SharedClaims:
         """Claim a place for a number that `look` has found to be new."""
         self.own.take(number, place)
         self.changed = True
+
+    def close_gaps(self) -> None:
+        """Keep only the gaps that no node has taken. Otherwise, the events of other nodes would displace them."""
+        self.own.close_gaps(self._others, self._unadopted)
 
 
 _OVER = (ClaimVerdict.DONE, ClaimVerdict.OLD)

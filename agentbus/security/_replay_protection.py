@@ -40,7 +40,8 @@ events.
 5. **Durable events** are deliberately redelivered after a crash. The number alone cannot distinguish a redelivery from
    a copy that somebody stored a second time, but the position in the log can. A consumer's first delivery of a number
    *claims* its position. Further deliveries from that position are accepted until the event is completed. A delivery
-   from any other position is a copy, and is refused. See `_replay_claims`.
+   from any other position is a copy, and is refused. Missing numbers are remembered below the window too. See
+   `_replay_claims` and `_replay_gaps`.
 
 6. **Many durable streams.** Stored claims also need a bound. The streams of a key are spread over a fixed number of
    pages. A full page forgets its least recently used stream, and keeps a floor as in step 4. See `_replay_claim_pages`.

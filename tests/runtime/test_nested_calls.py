@@ -189,3 +189,24 @@ def test_singleton_does_the_job_for_which_its_own_handler_waits(stop_s):
         assert (await other).node == "new"
 
     Simulation(seed=1, signed=stop_s > 0.1).run(scenario)
+
+
+@pytest.mark.parametrize("is_frozen", [True, False], ids=["frozen", "distant"])
+@pytest.mark.parametrize("kind", [Desk, Till])
+def test_agent_answers_its_own_handler_while_its_standby_is_slow(kind, is_frozen):
+    async def scenario(sim):
+        web = await sim.node("web", agents=[Relay()])
+        for name in ("old", "new"):
+            await sim.node(name, agents={"till": kind()})
+        await sim.sleep(5)
+        if is_frozen:
+            sim.freeze("new")
+            asyncio.get_running_loop().call_later(4, sim.thaw, "new")
+        else:
+            sim.link("new", "old", delay_s=(2, 2))
+        reply = asyncio.ensure_future(web.request(Call(to="relay"), Count, to="till", timeout_s=4.8))
+        await sim.sleep(0.1)
+        await sim.stop("old")
+        assert (await reply).node == "old"
+
+    Simulation(seed=1).run(scenario)

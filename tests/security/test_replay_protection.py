@@ -161,7 +161,7 @@ def test_a_claim_is_of_one_place_and_ends_when_it_is_completed() -> None:
     assert claims.claim(1, 10) is ClaimVerdict.DONE
     assert claims.claim(1, 12) is ClaimVerdict.DONE
     assert claims.claim(2**40, 13) is ClaimVerdict.FIRST
-    assert claims.claim(2, 14) is ClaimVerdict.OLD
+    assert claims.claim(1, 14) is ClaimVerdict.DONE
 
 
 def test_what_fails_for_long_is_remembered_however_many_come_after_it() -> None:

@@ -62,6 +62,7 @@ class Node:
             for done in self.completed:
                 self.shared.own.complete(*done)
             found = self.shared.claim(number, place)
+            self.shared.close_gaps()
             if not self.shared.changed:
                 break
             if self.revision != self.log.revision:

@@ -75,10 +75,10 @@ class _NestedCalls:
             turns.close()
 
     async def _may_deadlock(self) -> bool:
-        """Without a successor, a nested request fails at once."""
+        """Without a successor, a nested request fails at once. It waits for a successor that answers slowly."""
         name = self._runner.name
         is_waiting = any(run.waits_in() for run in self._bus.shared(RunningHandlers).of(name))
-        return is_waiting and bool(await self._runner.port.has_standby(name, STANDBY_S))
+        return is_waiting and await self._runner.port.has_standby(name, STANDBY_S) is not False
 
     def _take(self, worker: BehaviorWorker, inbound: Inbound) -> bool:
         runner = self._runner
