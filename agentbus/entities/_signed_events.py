@@ -30,10 +30,7 @@ def claim(page: Page, opened: Opened, subject: str, sequence: int, *, complete: 
         refusal = Repeated if verdict in (ClaimVerdict.DONE, ClaimVerdict.COPY) else Unauthorized
         return refusal(f"a durable frame of {opened.source!r} on {subject!r}: {verdict.value}")
     claims = claims or page.opened(stream)
-    if complete:
-        claims.take_completed(opened.number)
-    else:
-        claims.take(opened.number, sequence)
+    claims.take_in_order(opened.number, None if complete else sequence)
     page.used(stream, opened.issued_us)
     return None
 

@@ -114,12 +114,15 @@ class Claims:
             if window is None or window.missing or not 0 <= window.highest - number < WINDOW:
                 self._came(number)  # It may be another node's claim.
 
-    def take_completed(self, number: int) -> None:
-        """Do `take` and `complete` in one step, for a claim that is stored atomically with the reader's position.
+    def take_in_order(self, number: int, place: int | None = None) -> None:
+        """Like `take`, for a claim that is stored with the reader's position. Without a place, the event is completed.
 
-        Such a reader follows the order of the log, so it needs no gaps.
+        Such a reader follows the order of the log, and sees only a part of the numbers, so it keeps no gaps.
         """
-        self.open.pop(number, None)
+        if place is None:
+            self.open.pop(number, None)
+        else:
+            self.open[number] = place
         self._gaps = None
         self._move_window(number)
 

@@ -163,6 +163,7 @@ def test_claims_agree_with_the_claims_of_ordinary_consumers(seed):
             assert error is None
             if complete:
                 reference.complete(stream, number, sequence)
+            reference.claims(stream)._gaps = None  # An entity keeps no gaps.
         else:
             assert verdict.value in str(error)
         assert page.to_bytes() == reference.to_bytes()

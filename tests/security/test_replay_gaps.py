@@ -83,7 +83,7 @@ def test_the_oldest_gaps_are_forgotten_but_never_count_as_completed():
 
 def test_a_record_without_gaps_has_forgotten_the_numbers_below_its_window():
     claims = Claims()
-    claims.take_completed(2 * WINDOW)
+    claims.take_in_order(2 * WINDOW)
     claims = Claims.from_bytes(claims.to_bytes())
     claims.claim(4 * WINDOW, 1)
     verdicts = [claims.look(number, 2) for number in (WINDOW, WINDOW + 1, 2 * WINDOW, 2 * WINDOW + 1)]
