@@ -137,8 +137,8 @@ class Guard:
     event with a future timestamp becomes a dead letter after waiting for a day.
 
     A durable event's position is stored as a *claim* in the stream ``agentbus_{realm}_seen``, and copies at other
-    positions are refused. The claims also remember up to 1,024 gaps below the last 4,096 numbers, so that any number of
-    events can overtake a lost delivery. An event in an older gap becomes a dead letter.
+    positions are refused. Below the last 4,096 numbers, a durable handler remembers 512 gaps, so that it still accepts
+    an event whose delivery was lost. An entity or a singleton remembers no gaps. Older events become dead letters.
 
     Signatures have these limits:
 

@@ -27,7 +27,7 @@ from ._replay_claims import FIRST, Claims, ClaimVerdict, SharedClaims
 PAGES = 128
 """The number of pages for each key and consumer. It must be a power of two, at most 256."""
 PAGE_BYTES = 4096
-"""A larger page forgets streams. This size holds about 80 streams without open claims."""
+"""A larger page forgets streams. This size holds about 80 streams without open claims. Gaps do not count."""
 MAX_STREAMS = 512
 """The maximum number of streams on a page. Above it, even streams with open claims are forgotten."""
 NAME_BYTES = 16
@@ -124,12 +124,12 @@ class Page:
                 continue
             body = stream.claims.to_bytes()
             parts[name] = _STREAM.pack(name, stream.floor_us, stream.newest_us, len(body)) + body
-        size = sum(map(len, parts.values()))
+        size = sum(len(part) - streams[name].claims.gap_bytes for name, part in parts.items())
         for name, stream in list(streams.items())[:-1]:
             if size <= PAGE_BYTES:
                 break
             if not stream.claims.open or len(streams) > MAX_STREAMS:
-                size -= len(parts.pop(name))
+                size -= len(parts.pop(name)) - stream.claims.gap_bytes
                 self.floor_us = max(self.floor_us, stream.newest_us)
                 del streams[name]
         return b"".join((_HEAD.pack(_VERSION, self.floor_us, len(parts)), *parts.values()))
@@ -211,6 +211,17 @@ class SharedPage:
         if newest_us >= 0:
             self._used |= self.own.used(stream, newest_us)
         return verdicts
+
+    def complete(self, events: Iterable[tuple[bytes, int, int]]) -> None:
+        """Close the claims of handled events, each given as its stream, number and place."""
+        streams: dict[bytes, Claims] = {}
+        for stream, number, place in events:
+            if (own := self.own.claims(stream)) is not None:
+                own.complete(number, own.open.get(number, place))  # A sibling may have conceded the claim to a liar.
+                streams[stream] = own
+        for stream, own in streams.items():
+            if own.gap_bytes:  # The completion of an adopted claim can move the window.
+                self._shared(stream).close_gaps()
 
     def highest(self, stream: bytes) -> int:
         """Return the highest number of a stream that any node has taken, or 0."""

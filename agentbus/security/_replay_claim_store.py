@@ -343,9 +343,7 @@ class ClaimStore:
             await self._read(name, kept)
             claims = kept.combined()
         completed = kept.completed[:]
-        for stream, number, place in completed:
-            if (own := claims.own.claims(stream)) is not None:
-                own.complete(number, own.open.get(number, place))  # A sibling may have conceded the claim to a liar.
+        claims.complete(completed)
         found = _verdicts(claims, deliveries)
         if claims.changed or kept.unchecked or ClaimVerdict.AGAIN in found or (completed and not deliveries):
             if _now_s() >= kept.contended_until_s:

@@ -101,6 +101,11 @@ class Claims:
         """The highest number that has been taken, or 0."""
         return self._window.highest if self._window is not None else 0
 
+    @property
+    def gap_bytes(self) -> int:
+        """The part of the serialized size that the gaps take."""
+        return _PAIR.size * len(self._gaps.ranges) if self._gaps is not None else 0
+
     def take(self, number: int, place: int) -> None:
         """Claim a place for a number."""
         self._came(number)
@@ -140,7 +145,9 @@ class Claims:
             return
         kept = [number for number in kept if number in gaps]
         for other in others:
-            gaps.ranges = [part for gap in gaps.ranges for part in other._untaken(gap) if part]
+            common = set(other._gaps.ranges if other._gaps else ())  # Permanent gaps must not cost much time.
+            parts = ((gap,) if gap in common else other._untaken(gap) for gap in gaps.ranges)
+            gaps.ranges = [*filter(None, chain.from_iterable(parts))]
         for number in kept:
             gaps.add(range(number, number + 1))
 
@@ -288,6 +295,7 @@ class SharedClaims:
         self.own.close_gaps(self._others, self._unadopted)
 
 
-_OVER = (ClaimVerdict.DONE, ClaimVerdict.OLD)
+_OVER = (ClaimVerdict.OLD, ClaimVerdict.DONE)
 _TAKEN = (*_OVER, ClaimVerdict.COPY, ClaimVerdict.AGAIN)
-"""The precedence of verdicts when the nodes disagree."""
+"""The precedence of verdicts when the nodes disagree. A claim that another node has forgotten is closed without having
+been handled, so `OLD` must come first."""

@@ -12,8 +12,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from operator import attrgetter
 
-MAX_GAPS = 1024
-"""The most gaps that are stored for one stream. The oldest gaps are forgotten first."""
+MAX_GAPS = 512
+"""The most gaps that are stored for one stream. The oldest gaps are forgotten first.
+
+A failed or deduplicated publish leaves a permanent gap, so this limit also bounds the size of each write.
+"""
 _START, _STOP = attrgetter("start"), attrgetter("stop")
 
 

@@ -26,8 +26,7 @@ class Fleet:
         own = Page.from_bytes(self.pages.get(node, b""))
         shared = SharedPage(own, [Page.from_bytes(page) for name, page in self.pages.items() if name != node])
         verdicts = shared.claim_all(STREAM, [(number, number + offset, 1) for number in numbers])
-        for number in numbers if completes else ():
-            own.complete(STREAM, number, number + offset)
+        shared.complete((STREAM, number, number + offset) for number in numbers if completes)
         self.pages[node] = own.to_bytes()
         return verdicts
 
@@ -79,6 +78,37 @@ def test_the_oldest_gaps_are_forgotten_but_never_count_as_completed():
     assert fleet.deliver("a", [1, 2, 3, 4]) == [ClaimVerdict.OLD, ClaimVerdict.DONE, FIRST, ClaimVerdict.DONE]
     fleet.deliver("b", [4 * WINDOW])
     assert fleet.deliver("b", [1]) == [ClaimVerdict.OLD]
+
+
+def test_a_claim_that_another_node_has_forgotten_does_not_count_as_completed():
+    fleet, rival = Fleet(), Fleet()
+    fleet.deliver("a", [1], completes=False)
+    rival.deliver("b", range(2, 2 * MAX_GAPS + WINDOW + 4, 2))
+    fleet.pages |= rival.pages
+    assert [fleet.deliver(node, [1]) for node in "aac"] == [[ClaimVerdict.OLD]] * 3
+
+
+def test_a_completion_that_moves_the_window_keeps_only_real_gaps():
+    fleet, last = Fleet(), 3 * WINDOW
+    for node in (0, 1):
+        fleet.deliver(node, range(2 + node, WINDOW, 2))
+    fleet.deliver(0, range(WINDOW, last))
+    fleet.deliver(0, [last], completes=False)
+    fleet.deliver(1, [last], completes=False)
+    shared = SharedPage(Page.from_bytes(fleet.pages[1]), [Page.from_bytes(fleet.pages[0])])
+    shared.complete([(STREAM, last, last)])
+    fleet.pages[1] = shared.own.to_bytes()
+    assert fleet.deliver(0, [1]) == [FIRST]
+
+
+def test_gaps_do_not_displace_other_streams():
+    shared = SharedPage(Page())
+    shared.claim(b"other".ljust(16), 1, 1, 1)
+    shared.complete([(b"other".ljust(16), 1, 1)])
+    numbers = range(2, 2 * MAX_GAPS + WINDOW, 2)
+    shared.claim_all(STREAM, [(number, number, 1) for number in numbers])
+    shared.complete((STREAM, number, number) for number in numbers)
+    assert len(Page.from_bytes(shared.own.to_bytes())) == 2
 
 
 def test_a_record_without_gaps_has_forgotten_the_numbers_below_its_window():
