@@ -138,7 +138,8 @@ class Guard:
 
     A durable event's position is stored as a *claim* in the stream ``agentbus_{realm}_seen``, and copies at other
     positions are refused. Below the last 4,096 numbers, a durable handler remembers 512 gaps, so that it still accepts
-    an event whose delivery was lost. An entity or a singleton remembers no gaps. Older events become dead letters.
+    an event whose delivery was lost. An event in an older gap becomes a dead letter.
+    Entities and singletons read the log in order, and need no gaps.
 
     Signatures have these limits:
 

@@ -6,6 +6,7 @@ import random
 import pytest
 
 from agentbus import Agent, Message, on
+from agentbus.entities import Entity
 from agentbus.errors import StorageFailed
 from agentbus.security._replay_claim_pages import Page, SharedPage
 from agentbus.security._replay_claims import FIRST, Claims, ClaimVerdict
@@ -158,3 +159,33 @@ def test_events_in_transit_to_a_crashed_worker_are_handled():
 
     Simulation(seed=1, signed=True).run(scenario)
     assert sorted(handled) == list(range(WINDOW + 504))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("burst", [100, WINDOW + 504])
+def test_an_entity_handles_an_event_that_is_sent_again_during_a_burst(burst):
+    handled = set()
+
+    class Meters(Entity):
+        state = Reading
+
+        @on(Reading, key=lambda reading: reading.number % 4)
+        async def read(self, reading, ctx):
+            handled.add(reading.number)
+
+    async def scenario(sim):
+        sensor = await sim.node("sensor")
+        await sim.node("worker", agents=[Meters()])
+        await sensor.publish(Reading(number=-2), durable=True)
+        await sim.sleep(5)
+        sim.link("sensor", "broker", loss=1)
+        late = asyncio.ensure_future(sensor.publish(Reading(number=-1), durable=True))
+        await sim.sleep(0.01)
+        sim.link("sensor", "broker")
+        for first in range(0, WINDOW + 504, burst):
+            await asyncio.gather(*(sensor.publish(Reading(number=first + each), durable=True) for each in range(burst)))
+        await late
+        await sim.sleep(10)
+
+    Simulation(seed=1, signed=True).run(scenario)
+    assert handled == set(range(-2, WINDOW + 504))

@@ -117,10 +117,9 @@ class DurableEventPort(PortBase):
         queue, size = self.bus.shared(PublishQueue), len(payload)
         # The queue can be full of events that wait for the room that this event's handler is about to make.
         if queue.admits() or (_reserve_level(lane.hops, cause) and self.bus.shared(RoomGate).is_blocking):
-            queue.enter(size)
-            left_s = timeout_s
+            ticket, left_s = queue.enter(size), timeout_s
         else:  # The header of a record promises that the write ends in time.
-            left_s = await queue.wait(size, timeout_s, is_default=is_default(timeout_s) and headers is None)
+            ticket, left_s = await queue.wait(size, timeout_s, is_default=is_default(timeout_s) and headers is None)
         stored = None
         try:
             if not queue.has_streams:
@@ -128,7 +127,7 @@ class DurableEventPort(PortBase):
             stored = await self._store_admitted(lane, payload, cause, left_s, stable_id, chosen, headers)
             return stored
         finally:
-            queue.leave(size, is_stored=stored is not None)
+            queue.leave(ticket, is_stored=stored is not None)
 
     async def _store_admitted(
         self,
@@ -358,7 +357,7 @@ class DurableEventWriter:
     def add(self, message: Message) -> tuple[asyncio.Future[Stored | UnsequencedMessage], int] | None:
         """Store an event with the others of this loop iteration. Return None if it must be stored separately.
 
-        Otherwise, return the future result, and the size with which the event must later leave `queue`.
+        Otherwise, return the future result, and the ticket with which the event must later leave `queue`.
         """
         sender, together, lane = self._sender, self._together, self._lane
         if (
@@ -381,8 +380,7 @@ class DurableEventWriter:
             place = self._signer.add(body.removeprefix(PLAIN), lane.subject, lane.source, number)
         elif (place := together.add(lane.subject, body, f"{self._identity}{number}")) is None:
             return None
-        self.queue.enter(len(payload))
-        return place, len(payload)
+        return place, self.queue.enter(len(payload))
 
     async def again(self, event: UnsequencedMessage, timeout_s: float) -> Stored:
         """Store an event again under the same id, because its position in the stream is unknown.

@@ -23,7 +23,8 @@ from .._bus import Bus
 from .._requests._deadline_queue import Bucket
 
 MAX_EVENTS = 1024
-"""An event that is retried is stored after later events, and replay protection refuses it if thousands overtake it."""
+MAX_OVERTAKING = 3072
+"""The most events that may pass an unacknowledged event. An entity's replay protection refuses it after 4,096."""
 MIN_BYTES = 1 << 20
 UPLOAD_WINDOWS = 4
 """The limit in bytes is this multiple of the connection's upload window, which grows with the speed of the line."""
@@ -38,7 +39,8 @@ class PublishQueue:
         self._bus = bus
         self._now = bus.loop.time
         self.has_streams = False
-        self._events = 0  # in flight
+        self._sizes: dict[int, int] = {}  # the events in flight, by their consecutive tickets
+        self._oldest_ticket = self._next_ticket = 0
         self._bytes = 0
         self._waiting: deque[_Waiter] = deque()
         self._blocked = 0  # the calls of `wait` that have not returned, which a new event must not overtake
@@ -55,15 +57,17 @@ class PublishQueue:
         """Return whether a new event may `enter` now. Otherwise, it must `wait`."""
         return not self._blocked and self._has_room()
 
-    def enter(self, size: int) -> None:
-        """Count an event as in flight, until `leave` is called."""
-        self._events += 1
+    def enter(self, size: int) -> int:
+        """Count an event as in flight, and return its ticket for `leave`."""
+        ticket = self._next_ticket
+        self._next_ticket += 1
+        self._sizes[ticket] = size
         self._bytes += size
+        return ticket
 
-    def leave(self, size: int, *, is_stored: bool) -> None:
+    def leave(self, ticket: int, *, is_stored: bool) -> None:
         """Pass an event's room on to the next events."""
-        self._events -= 1
-        self._bytes -= size
+        self._bytes -= self._sizes.pop(ticket)
         if self._blocked:
             if is_stored:
                 self.stored_s = self._now()
@@ -81,8 +85,8 @@ class PublishQueue:
             f"a durable event was not sent, because the realm's streams did not answer within {timeout_s:g} s. {hint}."
         )
 
-    async def wait(self, size: int, timeout_s: float, *, is_default: bool) -> float:
-        """Wait for an event's turn, `enter`, and return the seconds that remain. Raises `StorageFailed`."""
+    async def wait(self, size: int, timeout_s: float, *, is_default: bool) -> tuple[int, float]:
+        """Wait for an event's turn, `enter`, and return its ticket and the seconds left. Raises `StorageFailed`."""
         waiter = _Waiter(self, self._bus, size, timeout_s, is_default=is_default)
         self._waiting.append(waiter)
         self._blocked += 1
@@ -91,25 +95,25 @@ class PublishQueue:
         is_late = True
         try:
             self._admit_waiting()
-            if waiter.has_entered:  # The events that were admitted just before it continue in the next loop iteration.
+            if waiter.ticket is not None:  # The events admitted just before it continue in the next loop iteration.
                 await asyncio.sleep(0)
             await waiter.woken
-            is_late = (left_s := waiter.deadline_s - self._now()) <= 0 or not waiter.has_entered
+            is_late = (left_s := waiter.deadline_s - self._now()) <= 0 or waiter.ticket is None
         finally:
             waiter.bucket.pop(waiter, None)
             self._blocked -= 1
-            if is_late and waiter.has_entered:
-                self.leave(size, is_stored=False)
+            if is_late and waiter.ticket is not None:
+                self.leave(waiter.ticket, is_stored=False)
             if not self._blocked:
                 self._waiting.clear()  # Only waiters that have given up are left.
         if is_late and not self.has_streams:
             raise self.streams_error(timeout_s)
-        if is_late:
+        if is_late or waiter.ticket is None:
             raise StorageFailed(
                 f"a durable event was not sent within {timeout_s:g} s, because the broker has not yet stored this "
                 "node's earlier events. Check the broker and the connection, or raise timeout_s."
             )
-        return left_s
+        return waiter.ticket, left_s
 
     def _tick_later(self) -> None:
         self._tick_s = self._now() + TICK_S
@@ -123,7 +127,11 @@ class PublishQueue:
             self._tick_later()
 
     def _has_room(self) -> bool:
-        return self._events < (MAX_EVENTS if self.has_streams else 1) and (
+        if self._next_ticket - self._oldest_ticket > MAX_OVERTAKING:
+            self._oldest_ticket = next(iter(self._sizes), self._next_ticket)
+            if self._next_ticket - self._oldest_ticket > MAX_OVERTAKING:
+                return False
+        return len(self._sizes) < (MAX_EVENTS if self.has_streams else 1) and (
             self._bytes < MIN_BYTES
             or self._bytes < UPLOAD_WINDOWS * (extensions_of(self._bus.transport).upload_window_bytes or 0)
         )
@@ -132,15 +140,14 @@ class PublishQueue:
         while self._waiting and self._has_room():
             waiter = self._waiting.popleft()
             if not waiter.woken.done():
-                self.enter(waiter.size)
-                waiter.has_entered = True
+                waiter.ticket = self.enter(waiter.size)
                 waiter.woken.set_result(None)
 
 
 class _Waiter:
     """An event that waits until it has entered, or until its deadline."""
 
-    __slots__ = ("_bus", "_is_default", "_queue", "_since_s", "_timeout_s", "bucket", "has_entered", "size", "woken")
+    __slots__ = ("_bus", "_is_default", "_queue", "_since_s", "_timeout_s", "bucket", "size", "ticket", "woken")
 
     def __init__(self, queue: PublishQueue, bus: Bus, size: int, timeout_s: float, *, is_default: bool) -> None:
         self._queue = queue
@@ -149,7 +156,7 @@ class _Waiter:
         self._timeout_s = timeout_s
         self._is_default = is_default
         self.size = size
-        self.has_entered = False
+        self.ticket: int | None = None
         self.woken: asyncio.Future[None] = bus.loop.create_future()
         self.bucket: Bucket = bus.deadlines.add(self, self.deadline_s) if timeout_s < inf else {}
 
