@@ -137,9 +137,8 @@ class Guard:
     event with a future timestamp becomes a dead letter after waiting for a day.
 
     A durable event's position is stored as a *claim* in the stream ``agentbus_{realm}_seen``, and copies at other
-    positions are refused. Below the last 4,096 numbers, a durable handler remembers 512 gaps, so that it still accepts
-    an event whose delivery was lost. An event in an older gap becomes a dead letter.
-    Entities and singletons read the log in order, and need no gaps.
+    positions are refused. An event whose delivery was lost can return after more than 4,096 later events, so a durable
+    handler also remembers up to 512 ranges of missing numbers. An event from an older range becomes a dead letter.
 
     Signatures have these limits:
 
