@@ -1,6 +1,6 @@
 """Run a steady load on three machines, and report how much each process grows in the second half of the run.
 
-The nodes have self-healing and identities that renew every minute, and the log is small enough to reach its limit.
+The nodes have self-healing and identities that renew every minute, and the log is so small that it must be trimmed.
 The replicas are compared throughout the run, and no command, server or node may report damage.
 A run needs Linux, root, iproute2 and nftables. It uses only network namespaces that it creates and removes itself.
 The exit status is 1 if a target is missed, and 2 if the run could not be completed.
@@ -96,7 +96,7 @@ def evaluate(file: Path) -> bool:
 def stored(market: Market) -> Iterator[Figure]:
     state = json.loads(_insist(market, "agentbus cluster prod --json").splitlines()[-1])
     streams = {stream["name"]: stream for stream in state["streams"]}
-    yield Figure("size of the log, % of its limit", 100 * streams[LOG]["bytes"] / LOG_BYTES, at_least=95, at_most=100)
+    yield Figure("size of the log, % of its limit", 100 * streams[LOG]["bytes"] / LOG_BYTES, at_most=87.5)
     yield Figure("keys that have not expired", streams[f"KV_default_{agents.BUCKET}"]["messages"], at_most=1000)
 
 
